@@ -28,6 +28,8 @@ from lakelog.model.changes import ABSENT_REMEDY, UNAVAILABLE, UNAVAILABLE_REMEDY
 from lakelog.model.column_settings import select_columns
 from lakelog.model.config import CHANGE_ONLY_COLUMNS, INSERT_ONLY_COLUMNS, KEPT_COLUMNS, UNPUBLISHED_COLUMNS
 from lakelog.model.equality import build_comparable_sql
+from lakelog.model.hazards import Hazard
+from lakelog.model.input_settings import INHERITED_VALUES
 from lakelog.model.limits import BROADCAST_MAX_BYTES
 from lakelog.model.names import quote_identifier
 from lakelog.model.row_rules import RowRules, evaluate_rules
@@ -164,9 +166,10 @@ def _fill_around_rejected(log: TopicLog, request: Request, records: DataFrame, n
             return completed
         hidden = rejected
         completed = _fill_request(log, request, _hide_records(records, hidden))
-    hazard = (
+    hazard = Hazard(
         f"More than {MAX_ROUNDS} partial updates of one key fail a rule depending on each other, so some may have"
-        " inherited the values of a quarantined one. Append them in smaller batches."
+        " inherited the values of a quarantined one. Append them in smaller batches.",
+        kind=INHERITED_VALUES,
     )
     return replace(completed, hazards=(*completed.hazards, hazard))
 

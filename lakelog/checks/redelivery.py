@@ -15,9 +15,10 @@ from typing import TYPE_CHECKING
 
 from lakelog.errors import Conflict, Damaged, Refused
 from lakelog.ingest.request import Request
-from lakelog.ingest.staging import hazards
 from lakelog.latest.fresh import read_fresh_rows, read_topic_state
 from lakelog.metadata.tail import LogEnd
+from lakelog.model.hazards import Hazard, apply_policy, is_reported
+from lakelog.model.input_settings import TIED_DELETE
 from lakelog.model.retry import retry_on_conflict
 from lakelog.model.spark_functions import F
 from lakelog.model.text import format_count
@@ -54,7 +55,7 @@ def select_versions(log: TopicLog, rows: DataFrame, *columns: str) -> DataFrame:
 
 def is_checked(log: TopicLog, properties: Mapping[str, str]) -> bool:
     """Return whether appends to a log with these table properties are checked."""
-    is_wanted = TIED_DELETES in properties and log.config.text(hazards.SETTING) != "ignore"
+    is_wanted = TIED_DELETES in properties and is_reported(log.config, TIED_DELETE)
     return is_wanted and log.rule.strategy in ("column", "header")
 
 
@@ -85,13 +86,16 @@ def check_native_records(log: TopicLog, records: Sequence[Record]) -> dict[str, 
     live = [record for record in records if not record.tombstone and record.key is not None]
     with contextlib.suppress(*UNREADABLE):
         count = count_tied_deletes(log, read_topic_state(log), live) if live else 0
-    return hazards.apply_policy(log.config, dict.fromkeys(_describe(count), 0))
+    return apply_policy(log, dict.fromkeys(_describe(count), 0))
 
 
-def _describe(count: int) -> list[str]:
+def _describe(count: int) -> list[Hazard]:
     if not count:
         return []
     return [
-        f"The input brings back {format_count(count, 'deleted key')}, because it has the same version as the delete."
-        " If it is a redelivery of rows that a sync deleted, sync the newest dump again."
+        Hazard(
+            f"The input brings back {format_count(count, 'deleted key')}, because it has the same version as the"
+            " delete. If it is a redelivery of rows that a sync deleted, sync the newest dump again.",
+            kind=TIED_DELETE,
+        )
     ]

@@ -21,13 +21,14 @@ from lakelog.checks.redelivery import UNREADABLE, select_versions
 from lakelog.ingest.inputs.opening import ORDER
 from lakelog.ingest.request import Request
 from lakelog.ingest.sharing import MustSplit, find_first_file
-from lakelog.ingest.staging import hazards, row_checks
+from lakelog.ingest.staging import row_checks
 from lakelog.ingest.staging.spark import Batch
 from lakelog.latest.fold import add_ranks
 from lakelog.latest.fresh import build_records_sql, plan_pinned_query, read_fresh_rows, read_topic_state
 from lakelog.metadata.tail import LogEnd
+from lakelog.model.hazards import Hazard, allow_hint, apply_policy, is_reported
 from lakelog.model.hints import configure_hint
-from lakelog.model.input_settings import ALLOWED_HAZARDS, REVIVED_KEY, SKIP_OLDER
+from lakelog.model.input_settings import REVIVED_KEY, SKIP_OLDER
 from lakelog.model.ordering import build_barrier_sql
 from lakelog.model.spark_functions import F
 from lakelog.model.text import format_count
@@ -50,8 +51,8 @@ UNKNOWN_VERSION = (
 def is_wanted(log: TopicLog) -> bool:
     """Return whether a topic's settings ask for the check. A replica's database is right by definition."""
     config = log.config
-    is_allowed = config.text(hazards.SETTING) == "ignore" or REVIVED_KEY in config.names(ALLOWED_HAZARDS)
-    return log.rule.barriers and not config.text("replica.of") and (config.flag(SKIP_OLDER) or not is_allowed)
+    is_asked_for = config.flag(SKIP_OLDER) or is_reported(config, REVIVED_KEY)
+    return log.rule.barriers and not config.text("replica.of") and is_asked_for
 
 
 def check_batch(log: TopicLog, batch: Batch, end: LogEnd, *, is_shared: bool) -> dict[str, int]:
@@ -76,7 +77,7 @@ def check_batch(log: TopicLog, batch: Batch, end: LogEnd, *, is_shared: bool) ->
     warnings = {UNKNOWN_VERSION: found["doubtful"]} if found["doubtful"] else {}
     if found["older"]:
         hazard = _describe(log, found["older"], **found["example"].asDict())
-        reported = hazards.apply_policy(log.config, {hazard: 0})
+        reported = apply_policy(log, {hazard: 0})
         warnings |= {f"{text} {hazard.fix}": 0 for text in reported}
     return warnings
 
@@ -176,14 +177,13 @@ def _may_precede_delete(log: TopicLog) -> Column:
     return F.col("version.v0" if len(columns) > 1 else "version").cast("timestamp") <= F.col("deleted_at")
 
 
-def _describe(log: TopicLog, count: int, *, key: str, version: str, deleted: str) -> hazards.Hazard:
+def _describe(log: TopicLog, count: int, *, key: str, version: str, deleted: str) -> Hazard:
     """Describe ``count`` revived keys by one example, whose ``key`` is a JSON array of one element."""
     name = log.rule.header or ", ".join(log.rule.columns)
-    allowed = ",".join([*log.config.names(ALLOWED_HAZARDS), REVIVED_KEY])
-    return hazards.Hazard(
+    return Hazard(
         f"The input brings back {format_count(count, 'deleted key')} without a newer version: {key[1:-1][:200]} has"
         f" {name} {version}, and was deleted after {deleted}.",
         fix=f"If such records are redelivered, keep them out with {configure_hint(log.name, SKIP_OLDER, 'true')}."
-        f" If keys are created again, accept them with {configure_hint(log.name, ALLOWED_HAZARDS, allowed)}.",
+        f" If keys are created again, accept them with {allow_hint(log, REVIVED_KEY)}.",
         kind=REVIVED_KEY,
     )

@@ -24,6 +24,7 @@ from dataclasses import dataclass, field
 from typing import TYPE_CHECKING
 
 from lakelog.ingest.options import ValueFormats
+from lakelog.model.hazards import Hazard
 from lakelog.model.mirroring import MirroredRanges
 from lakelog.model.origins import ChangeSummary
 from lakelog.model.records import Types
@@ -88,7 +89,7 @@ class Request:
     events: frozenset[str] = frozenset()
     changes: ChangeSummary | None = None
     formats: ValueFormats = ValueFormats()
-    hazards: tuple[str, ...] = ()
+    hazards: tuple[Hazard, ...] = ()
     all_columns_expected: bool = True
     partial: bool = False
     files: tuple[str, ...] = ()

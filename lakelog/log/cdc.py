@@ -45,6 +45,8 @@ from lakelog.model.changes import (
     build_header_sql,
 )
 from lakelog.model.config import LONG_MAX
+from lakelog.model.hazards import Hazard
+from lakelog.model.input_settings import SNAPSHOT_LACKS_KEYS, UNORDERED_PARTITIONS
 from lakelog.model.limits import BROADCAST_MAX_ROWS
 from lakelog.model.names import quote_identifier
 from lakelog.model.ordering import OrderingRule
@@ -254,7 +256,7 @@ def _break_ties(log: TopicLog, rows: DataFrame, records: int) -> DataFrame:
     return _set_positions(joined, "lowered IS NOT NULL", "lowered").drop("lowered")
 
 
-def _describe_unordered_changes(rows: DataFrame) -> tuple[str, ...]:
+def _describe_unordered_changes(rows: DataFrame) -> tuple[Hazard, ...]:
     """Return a hazard if two Kafka partitions change one key at the same place in the log, as Oracle's SCNs allow."""
     places = [F.expr(read_header_sql(name)) for name in (POSITION_HEADER, LOGGED_HEADER)]
     groups = rows.filter("problem IS NULL AND NOT unranked AND key IS NOT NULL").groupBy("key", *places)
@@ -263,9 +265,12 @@ def _describe_unordered_changes(rows: DataFrame) -> tuple[str, ...]:
     if not count:
         return ()
     return (
-        f"A transaction moved {format_count(count, 'key')} between rows in different Kafka partitions, and the messages"
-        " do not say in which order. Snapshot those rows again. To avoid this, key the topic by the table's primary"
-        " key, or use one Kafka partition.",
+        Hazard(
+            f"A transaction moved {format_count(count, 'key')} between rows in different Kafka partitions, and the"
+            " messages do not say in which order. Snapshot those rows again. To avoid this, key the topic by the"
+            " table's primary key, or use one Kafka partition.",
+            kind=UNORDERED_PARTITIONS,
+        ),
     )
 
 
@@ -314,7 +319,7 @@ def _set_positions(rows: DataFrame, condition: str, position: str) -> DataFrame:
 
 def _end_snapshots(
     log: TopicLog, rows: DataFrame, scope: str, *, deletes: bool, is_first_load: bool
-) -> tuple[DataFrame, list[str]]:
+) -> tuple[DataFrame, list[Hazard]]:
     """Find the live keys that a full snapshot lacks, and either add tombstones for them or return a hazard.
 
     The last row of a snapshot can overtake others in a different Kafka partition. Those rows then take the rank of
@@ -343,9 +348,12 @@ def _end_snapshots(
         headers = [build_header_sql(POSITION_HEADER, "position"), build_header_sql(SEEN_HEADER, "cutoff_time")]
         return _add_tombstones(log, rows, missing, headers, "NULL"), []
     return rows, [
-        f"A full snapshot has ended without {format_count(count, 'key')} that the topic has. If the source deleted"
-        " those rows while no changes were captured, load the snapshot with the decode option"
-        " snapshot.missing.keys=delete. If the snapshot covers only some rows, set the option to keep."
+        Hazard(
+            f"A full snapshot has ended without {format_count(count, 'key')} that the topic has. If the source deleted"
+            " those rows while no changes were captured, load the snapshot with the decode option"
+            " snapshot.missing.keys=delete. If the snapshot covers only some rows, set the option to keep.",
+            kind=SNAPSHOT_LACKS_KEYS,
+        )
     ]
 
 

@@ -25,6 +25,7 @@ from lakelog.log.source_positions import (
 )
 from lakelog.log.stored_rows import LEDGER_ROW_TYPE, LedgerRow, build_entry_key, select_entries
 from lakelog.log.tokens import TOKEN_PARTITION, TOKEN_SEGMENTS, Token, encode_result, read_token_rows
+from lakelog.model.hazards import Hazard
 from lakelog.model.names import format_sql_list
 from lakelog.model.topic_log import TopicLog
 from lakelog.storage import commit_cache
@@ -60,7 +61,7 @@ class Placement(NamedTuple):
     """
 
     later: tuple[str, ...]
-    hazard: str
+    hazard: Hazard
     is_certain: bool
 
 

@@ -31,6 +31,8 @@ from lakelog.model.changes import (
     build_header_sql,
 )
 from lakelog.model.config import LONG_MAX
+from lakelog.model.hazards import Hazard
+from lakelog.model.input_settings import RESTARTED_POSITIONS
 from lakelog.model.names import quote_literal
 from lakelog.model.ordering import OrderingRule
 from lakelog.model.origins import (
@@ -207,9 +209,12 @@ def _follow_restarts(
         reached = [*earlier, *batch, *(change.progress for change in _read_highest_changes(log))]
         restarts = [*restarts, Restart(since, server, max(0, *(progress.position for progress in reached)) + 1)]
         hazards.append(
-            f"The source's log positions went back while changes continued{moved}, as after a failover or a restore."
-            " The new changes are ranked above the old ones. Changes may have been lost in between: take a new snapshot"
-            " with the decode option snapshot.missing.keys=delete."
+            Hazard(
+                f"The source's log positions went back while changes continued{moved}, as after a failover or a"
+                " restore. The new changes are ranked above the old ones. Changes may have been lost in between:"
+                " take a new snapshot with the decode option snapshot.missing.keys=delete.",
+                kind=RESTARTED_POSITIONS,
+            )
         )
     if rows is request.rows:
         return request

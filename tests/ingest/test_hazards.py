@@ -42,7 +42,9 @@ def test_fail_rejects_a_parquet_file_with_only_keys(lake, tmp_path):
     parquet.write_table(pyarrow.table({"key": ["a", "b"], "value": [1, None]}), full)
     parquet.write_table(pyarrow.table({"key": ["a"]}), keys)
     for source in (keys, [full, keys]):
-        with pytest.raises(InvalidRequest, match="only keys.parquet has keys but no values.*input.hazards=warn"):
+        with pytest.raises(
+            InvalidRequest, match="only keys.parquet has keys but no values.*hazards.allowed.*only_keys"
+        ):
             topic.append(source)
     assert topic.ends() == {0: 0}
     assert topic.append(pyarrow.table({"key": ["a"], "tombstone": [True]})).warnings == {}

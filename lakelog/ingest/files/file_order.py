@@ -16,6 +16,8 @@ from lakelog.errors import NOTHING_WRITTEN, InvalidRequest
 from lakelog.ingest.files.tasks import escape_glob, list_input_files
 from lakelog.ingest.identity import normalize_path
 from lakelog.ingest.options import format_option
+from lakelog.model.hazards import Hazard
+from lakelog.model.input_settings import REORDERED_FILES
 from lakelog.model.names import strip_file_scheme
 from lakelog.model.spark_functions import F
 from lakelog.storage.errors import SOURCE_CHANGED
@@ -50,15 +52,18 @@ def _pad_numbers(name: str) -> str:
     return NUMBER.sub(lambda match: f"0{len(match[1]):04}{match[1]}", name)
 
 
-def describe_reordering(paths: Sequence[str]) -> tuple[str, ...]:
-    """Return a warning if sorting by path changes the order in which the files were named."""
+def describe_reordering(paths: Sequence[str]) -> tuple[Hazard, ...]:
+    """Return a hazard if sorting by path changes the order in which the files were named."""
     rank = {path: index for index, path in enumerate(sort_paths(map(normalize_path, paths)))}
     for earlier, later in itertools.pairwise(paths):
         if rank[normalize_path(earlier)] > rank[normalize_path(later)]:
             return (
-                f"Files load in path order, which puts {later} before {earlier} although it was named after it."
-                f" Specify {format_option('file_order', 'given')} to keep your order, or"
-                f" {format_option('file_order', 'path')} to confirm this one.",
+                Hazard(
+                    f"Files load in path order, which puts {later} before {earlier} although it was named after it."
+                    f" Specify {format_option('file_order', 'given')} to keep your order, or"
+                    f" {format_option('file_order', 'path')} to confirm this one.",
+                    kind=REORDERED_FILES,
+                ),
             )
     return ()
 

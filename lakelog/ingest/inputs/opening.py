@@ -52,6 +52,8 @@ from lakelog.ingest.request import FILE_NOTES, LEADING_ZEROS, PADDED_NUMBERS, Re
 from lakelog.ingest.values import leading_zeros
 from lakelog.ingest.values.texts import has_usual_spelling, is_number, is_parsed
 from lakelog.model.config import did_you_mean
+from lakelog.model.hazards import Hazard
+from lakelog.model.input_settings import GUESSED_COLUMNS
 from lakelog.model.mapping import DMS, RowMapping, find_references
 from lakelog.model.names import TableRef, quote_identifier, to_local_path
 from lakelog.model.options import select_fields
@@ -430,8 +432,11 @@ def _open_csv(
     hazards = []
     if settings.key_columns and not layout.has_header:
         hazards.append(
-            f"The DMS files have no header, so their fields were taken as {', '.join(settings.columns or ())}."
-            f" Confirm or correct that order with {settings.hints['columns']}, or set AddColumnName=true in DMS."
+            Hazard(
+                f"The DMS files have no header, so their fields were taken as {', '.join(settings.columns or ())}."
+                f" Confirm or correct that order with {settings.hints['columns']}, or set AddColumnName=true in DMS.",
+                kind=GUESSED_COLUMNS,
+            )
         )
     return TabularInput(
         Request(

@@ -13,6 +13,8 @@ from dataclasses import replace
 from lakelog.ingest.files.file_order import RANK_FORMAT
 from lakelog.ingest.request import Request
 from lakelog.model.changes import TOMBSTONE, TRUNCATE
+from lakelog.model.hazards import Hazard
+from lakelog.model.input_settings import UNORDERED_PARTITIONS
 from lakelog.model.ordering import OrderingRule
 from lakelog.model.spark_functions import F
 from lakelog.model.text import format_count
@@ -71,11 +73,12 @@ def order_moved_keys(request: Request, rule: OrderingRule) -> Request:
     return replace(request, rows=renumbered, hazards=hazards, repeatable=False)
 
 
-def _describe(count: int, rule: OrderingRule) -> str:
+def _describe(count: int, rule: OrderingRule) -> Hazard:
     advice = "Set compaction.strategy to column or header, so that a version decides."
     if rule.versioned:
         advice = "A tombstone has no version to decide, so send the last message of each such key again."
-    return (
+    return Hazard(
         f"Several Kafka partitions have messages for {format_count(count, 'key')}, and their timestamps do not say"
-        f" which is the newest. {advice}"
+        f" which is the newest. {advice}",
+        kind=UNORDERED_PARTITIONS,
     )

@@ -1,23 +1,32 @@
-"""Detect valid input that probably damages data, and apply the topic's ``input.hazards`` setting."""
+"""Find the hazards of an input's columns while it is staged, and report them with those that were found before."""
 
 from __future__ import annotations
 
-import copy
 import difflib
 import functools
 import operator
 from collections.abc import Collection, Mapping, Sequence
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING
 
-from lakelog.errors import NOTHING_WRITTEN, InvalidRequest
 from lakelog.ingest.columns import build_names_sql, list_names
 from lakelog.ingest.files.file_order import format_file_path
 from lakelog.ingest.inputs.tabular import DELETE_FLAGS, flatten_type
 from lakelog.ingest.request import DOUBTFUL_DELETE, LEADING_ZEROS, Request
 from lakelog.ingest.values.texts import is_number
-from lakelog.model.config import INFERRED, TopicConfig
+from lakelog.model.config import INFERRED
+from lakelog.model.hazards import Hazard as Hazard
+from lakelog.model.hazards import apply_policy, is_reported
 from lakelog.model.hints import cli_hint, locate_source_option
-from lakelog.model.input_settings import EMPTY_ORDER
+from lakelog.model.input_settings import (
+    EMPTY_ORDER,
+    HAZARD_POLICY,
+    MISSED_DELETE,
+    MISSING_COLUMNS,
+    MISSING_ORDER,
+    NEW_DELETE_FLAG,
+    ONLY_KEYS,
+    RENAMED_COLUMN,
+)
 from lakelog.model.records import UNUSED_FIELD
 from lakelog.model.text import choose_hint, format_count
 
@@ -26,62 +35,10 @@ if TYPE_CHECKING:
 
     from lakelog.model.topic_log import TopicLog
 
-SETTING = "input.hazards"
+SETTING = HAZARD_POLICY
 # The prefix of the bitmasks of absent value fields. Bit 0 of each is set if the record has no value at all.
 MASK_PREFIX = "absent_mask_"
 FIELDS_PER_MASK = 62
-
-
-class Hazard(str):
-    """The description of a hazard, with what an error needs.
-
-    Attributes:
-        fix: How to deal with this hazard alone, if there is a way.
-        columns: The columns that the input lacks.
-        kind: The name of a single row's hazard in ``input.hazards.allowed``.
-        file: The file that the text names, if any.
-        exclude: The value that the text proposes for the source's ``exclude``, if any.
-    """
-
-    fix: str
-    columns: Sequence[str]
-    kind: str
-    file: str
-    exclude: Sequence[str]
-
-    def __new__(
-        cls,
-        text: str,
-        *,
-        fix: str = "",
-        columns: Sequence[str] = (),
-        kind: str = "",
-        file: str = "",
-        exclude: Sequence[str] = (),
-    ) -> Hazard:
-        """Attach the attributes to the text."""
-        hazard = super().__new__(cls, text)
-        hazard.fix = fix
-        hazard.columns = columns
-        hazard.kind = kind
-        hazard.file = file
-        hazard.exclude = exclude
-        return hazard
-
-
-class Caution(Hazard):
-    """A hazard that only warns under every policy, because topics that reject hazards have always loaded such input."""
-
-
-def locate_hazard(text: str, file: str) -> Hazard:
-    """Return a hazard, or its plain text, as the hazard of a file."""
-    hazard = copy.copy(text) if isinstance(text, Hazard) else Hazard(text)
-    hazard.file = file
-    return hazard
-
-
-class MissingColumns(Hazard):
-    """The description of value columns that an input lacks. JSON writers that omit nulls cause that all the time."""
 
 
 def prepare_checks(log: TopicLog, request: Request) -> DataFrame:
@@ -91,8 +48,9 @@ def prepare_checks(log: TopicLog, request: Request) -> DataFrame:
     """
     if log.config.text(SETTING) == "ignore":
         return request.rows.drop(DOUBTFUL_DELETE, LEADING_ZEROS)
-    if not request.all_columns_expected or request.partial or "absent" not in request.rows.columns:
-        return request.rows
+    rows = request.rows if is_reported(log.config, MISSED_DELETE) else request.rows.drop(DOUBTFUL_DELETE)
+    if not request.all_columns_expected or request.partial or "absent" not in rows.columns:
+        return rows
     names = list_names("value", log.types.value)
     masks = []
     for number, start in enumerate(range(0, len(names), FIELDS_PER_MASK)):
@@ -102,7 +60,7 @@ def prepare_checks(log: TopicLog, request: Request) -> DataFrame:
             "CASE WHEN tombstone OR problem IS NOT NULL THEN NULL WHEN size(absent) = 0 THEN 0L"
             f" ELSE {bits} & -2L | if(value IS NULL, 1L, 0L) END AS {MASK_PREFIX}{number}"
         )
-    return request.rows.selectExpr("*", *masks)
+    return rows.selectExpr("*", *masks)
 
 
 def list_masks(rows: DataFrame) -> list[str]:
@@ -135,7 +93,7 @@ def check_hazards(
         hazards |= dict.fromkeys(_describe_new_flags(request.new_columns), 0)
     for group in groups:
         if sentence := group.asDict().get(DOUBTFUL_DELETE):
-            hazards[sentence] = hazards.get(sentence, 0) + group["all"]
+            hazards[Hazard(sentence, kind=MISSED_DELETE)] = hazards.get(sentence, 0) + group["all"]
     for mask in dict.fromkeys(filter(None, masks.values())):
         sources = [source for source in masks if masks[source] == mask]
         file = format_file_path(sources[0] or "")
@@ -150,19 +108,19 @@ def check_hazards(
         # A column that a later file of the batch adds has no values to lose.
         missing = [name for name in absent if name not in request.new_columns]
         sentences = describe_missing(subject, missing, log.rule.columns, only_keys=bool(mask & 1))
-        if is_files and not mask & 1:
+        if is_files and not mask & 1 and is_reported(log.config, RENAMED_COLUMN):
             sentences = _describe_rename(log, request, subject, absent) or sentences
         for sentence in sentences:
             if request.changes is not None and missing and not mask & 1:
-                sentence = type(sentence)(sentence + _advise_rename(missing, names))
+                sentence = Hazard(sentence + _advise_rename(missing, names), kind=sentence.kind)
             sentence.file = file
             hazards[sentence] = sum(counts[source] for source in sources)
-    return apply_policy(log.config, add_row_hazards(log, hazards, of_rows))
+    return apply_policy(log, add_row_hazards(log, hazards, of_rows))
 
 
-def add_row_hazards(log: TopicLog, hazards: Mapping[str, int], of_rows: Mapping[Hazard, int]) -> dict[str, int]:
+def add_row_hazards(log: TopicLog, hazards: Mapping[Hazard, int], of_rows: Mapping[Hazard, int]) -> dict[Hazard, int]:
     """Combine the hazards of an input and of its rows. If the ordering column is missing, it is not also empty."""
-    lacks_order = any(name in log.rule.columns for hazard in hazards for name in getattr(hazard, "columns", ()))
+    lacks_order = any(name in log.rule.columns for hazard in hazards for name in hazard.columns)
     return {
         **hazards,
         **{item: count for item, count in of_rows.items() if not lacks_order or item.kind != EMPTY_ORDER},
@@ -187,13 +145,16 @@ def _describe_rename(log: TopicLog, request: Request, subject: str, absent: Sequ
         f"{subject} has no column {', '.join(old[:10])}, but is the first to have {', '.join(new[:10])}, which looks"
         " like a renaming."
     )
-    return [Hazard(sentence, fix=f"If nothing was renamed, {_advise_declaration(new)}", columns=old)]
+    return [
+        Hazard(sentence, kind=RENAMED_COLUMN, fix=f"If nothing was renamed, {_advise_declaration(new)}", columns=old)
+    ]
 
 
-def _describe_new_flags(new_columns: Sequence[str]) -> list[str]:
+def _describe_new_flags(new_columns: Sequence[str]) -> list[Hazard]:
     return [
         Hazard(
             f"The new column {name} may mark deletes, but its rows stay live.",
+            kind=NEW_DELETE_FLAG,
             fix=f"If it does, set {locate_source_option('delete_when')}. Otherwise {_advise_declaration([name])}",
         )
         for name in new_columns
@@ -220,44 +181,23 @@ def describe_missing(
     """Describe the effect of the value columns that a whole file or DataFrame lacks."""
     if only_keys:
         problem = f"{subject} has keys but no values, which deletes those keys."
-        return [Hazard(f"{problem} If you mean to, set the tombstone flag.")]
+        return [Hazard(f"{problem} If you mean to, set the tombstone flag.", kind=ONLY_KEYS)]
     sentences: list[Hazard] = []
     if names := [name for name in missing if name in ordering]:
         sentences.append(
             Hazard(
                 f"{subject} has no ordering column {', '.join(names)}, so its updates lose to rows that have one.",
+                kind=MISSING_ORDER,
                 columns=names,
             )
         )
     if names := [name for name in missing if name not in ordering and name != UNUSED_FIELD]:
         listed = ", ".join(names[:10]) + (f" and {len(names) - 10} more" if len(names) > 10 else "")
         sentences.append(
-            MissingColumns(f"{subject} has no column {listed}, so NULL replaces the current values.", columns=names)
+            Hazard(
+                f"{subject} has no column {listed}, so NULL replaces the current values.",
+                kind=MISSING_COLUMNS,
+                columns=names,
+            )
         )
     return sentences
-
-
-def apply_policy(config: TopicConfig, hazards: Mapping[str, int]) -> dict[str, int]:
-    """Return the hazards to report as warnings, or raise `InvalidRequest` if the topic rejects them."""
-    policy = config.text(SETTING)
-    rejected = [hazard for hazard in hazards if policy == "fail" or not isinstance(hazard, MissingColumns)]
-    rejected = [hazard for hazard in rejected if not isinstance(hazard, Caution)]
-    if rejected and policy.startswith("fail"):
-        raise _build_error(rejected)
-    return {} if policy == "ignore" else {str(hazard): count for hazard, count in hazards.items()}
-
-
-def _build_error(rejected: Sequence[str]) -> InvalidRequest:
-    hazards = [hazard if isinstance(hazard, Hazard) else Hazard(hazard) for hazard in rejected]
-    fixes = list(dict.fromkeys(hazard.fix for hazard in hazards if hazard.fix))
-    if others := [hazard for hazard in hazards if not hazard.fix]:
-        policy = "fail_except_missing" if all(isinstance(hazard, MissingColumns) for hazard in others) else "warn"
-        fixes.append(f"Correct the input, or set {SETTING}={policy} to accept it.")
-    details: dict[str, Any] = {"hazards": list(map(str, hazards))}
-    if columns := [name for hazard in hazards for name in hazard.columns]:
-        details["columns"] = columns
-    if files := [hazard.file for hazard in hazards if hazard.file]:
-        details["file"] = files[0]
-    if exclude := [pattern for hazard in hazards for pattern in hazard.exclude]:
-        details["exclude"] = exclude
-    return InvalidRequest(" ".join(hazards), effect=NOTHING_WRITTEN, fix=" ".join(fixes), **details)

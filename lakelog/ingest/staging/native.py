@@ -21,6 +21,7 @@ from lakelog.ingest.values import serialization as values
 from lakelog.ingest.values.native import LineParser
 from lakelog.ingest.values.native_records import NewColumn, Record, RecordProblem
 from lakelog.model.expected_offsets import UNCONDITIONAL
+from lakelog.model.hazards import Hazard, apply_policy
 from lakelog.model.input_settings import ALIASES, parse_aliases
 from lakelog.model.problems import WRONG_FIELDS
 from lakelog.model.records import MAX_TIMESTAMP_MS, MIN_TIMESTAMP_MS
@@ -133,7 +134,7 @@ def stage_input(
     conditional = any(record.conditional for record in rows)
     of_rows = native_hazards.find_hazards(log, rows, collected, now, look_up=look_up, file=file)
     found = hazards.add_row_hazards(log, found, of_rows)
-    warnings = hazards.apply_policy(log.config, found) | ({} if log.config.text(hazards.SETTING) == "ignore" else zeros)
+    warnings = apply_policy(log, found) | ({} if log.config.text(hazards.SETTING) == "ignore" else zeros)
     return NativeBatch(rows, by_partition, shares, conditional, warnings)
 
 
@@ -161,7 +162,7 @@ def _validate_all(
     return rows
 
 
-def _find_hazards(log: TopicLog, parser: RowParser, rows: Sequence[Record], unused: Sequence[str]) -> dict[str, int]:
+def _find_hazards(log: TopicLog, parser: RowParser, rows: Sequence[Record], unused: Sequence[str]) -> dict[Hazard, int]:
     """Describe the effect of missing columns on the records that are not explicit deletes."""
     has_value = "value" in parser.columns
     affected = [row for row in rows if not row.tombstone and not (has_value and row.value is None)]

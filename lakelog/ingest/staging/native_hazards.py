@@ -7,12 +7,12 @@ from typing import TYPE_CHECKING, Any, NamedTuple
 
 from lakelog.ingest.columns import fold_name
 from lakelog.ingest.staging import row_checks
-from lakelog.ingest.staging.hazards import Hazard
 from lakelog.ingest.staging.row_checks import PADDING, Field
 from lakelog.ingest.values import leading_zeros
 from lakelog.ingest.values.native_records import Record, format_time
 from lakelog.ingest.values.scalars import MICROS_PER_DAY
 from lakelog.model.equality import make_hashable
+from lakelog.model.hazards import Hazard
 from lakelog.model.input_settings import EMPTY_ORDER, FUTURE_ORDER, PADDED_KEY, ZERO_PADDED
 
 if TYPE_CHECKING:

@@ -8,10 +8,11 @@ from dataclasses import dataclass
 from typing import TYPE_CHECKING, Any
 
 from lakelog.ingest.columns import is_inferred, is_struct
-from lakelog.ingest.staging.hazards import SETTING, Hazard
+from lakelog.ingest.staging.hazards import SETTING
 from lakelog.ingest.values.numbers import INTEGERS
 from lakelog.model.config import INFERRED
-from lakelog.model.hints import configure_hint, copy_hint
+from lakelog.model.hazards import Hazard, allow_hint
+from lakelog.model.hints import copy_hint
 from lakelog.model.input_settings import (
     ALLOWED_HAZARDS,
     EMPTY_ORDER,
@@ -117,9 +118,8 @@ def describe(log: TopicLog, kind: str, *, location: str, name: str, text: str, c
         retyped = copy_hint(log.name, select=f"*, string({column}) AS {column}")
         remedy = f"make the column a STRING with {retyped}"
     others = f" (like {format_count(count - 1, 'other row')})" if count > 1 else ""
-    allow = configure_hint(log.name, ALLOWED_HAZARDS, ",".join([*log.config.names(ALLOWED_HAZARDS), kind]))
     return Hazard(
         f"{location}{others}: {problem}.",
-        fix=f"Correct the input, or {remedy}. To allow only this hazard, run {allow}.",
+        fix=f"Correct the input, or {remedy}. To allow only this hazard, run {allow_hint(log, kind)}.",
         kind=kind,
     )

@@ -12,12 +12,12 @@ from typing import TYPE_CHECKING
 from lakelog.ingest.columns import fold_name
 from lakelog.ingest.request import PADDED_NUMBERS, Request
 from lakelog.ingest.staging import row_checks, screening
-from lakelog.ingest.staging.hazards import Hazard
 from lakelog.ingest.staging.invalid_records import format_location, list_problems
 from lakelog.ingest.staging.row_checks import DAY_MS, PADDING, Field
 from lakelog.ingest.values import leading_zeros
 from lakelog.ingest.values.texts import is_number
 from lakelog.ingest.values.times import convert_valid_micros
+from lakelog.model.hazards import Hazard
 from lakelog.model.input_settings import EMPTY_ORDER, FUTURE_ORDER, PADDED_KEY, TOTAL_ROW, ZERO_PADDED
 from lakelog.model.names import quote_identifier
 from lakelog.model.spark_functions import F

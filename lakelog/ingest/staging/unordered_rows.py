@@ -9,10 +9,10 @@ from typing import TYPE_CHECKING
 from lakelog.ingest.files.file_order import format_file_path
 from lakelog.ingest.request import Request
 from lakelog.ingest.staging import screening
-from lakelog.ingest.staging.hazards import SETTING, Caution, Hazard
 from lakelog.model.equality import build_comparable_sql
-from lakelog.model.hints import configure_hint, spell_option
-from lakelog.model.input_settings import ALLOWED_HAZARDS, UNORDERED_ROWS
+from lakelog.model.hazards import Caution, Hazard, allow_hint, is_reported
+from lakelog.model.hints import spell_option
+from lakelog.model.input_settings import UNORDERED_ROWS
 from lakelog.model.names import format_json_key
 from lakelog.model.spark_functions import F
 from lakelog.model.text import format_count
@@ -34,8 +34,7 @@ def check_order(
     """
     if not request.is_unordered or (log.rule.versioned and not log.rule.columns):
         return {}
-    allowed = log.config.names(ALLOWED_HAZARDS)
-    if log.config.text(SETTING) == "ignore" or UNORDERED_ROWS in allowed:
+    if not is_reported(log.config, UNORDERED_ROWS):
         return {}
     sizes = Counter[str]()
     for group in groups:
@@ -60,7 +59,7 @@ def check_order(
 
     file = format_file_path(found["first"]["src"])
     others = f" (like {format_count(found['keys'] - 1, 'other key')})" if found["keys"] > 1 else ""
-    allow = configure_hint(log.name, ALLOWED_HAZARDS, ",".join([*allowed, UNORDERED_ROWS]))
+    allow = allow_hint(log, UNORDERED_ROWS)
     if log.rule.columns:
         caution = Caution(
             f"{file} has different rows with the same {', '.join(log.rule.columns)} for the key"

@@ -26,6 +26,8 @@ from lakelog.log.stored_rows import LedgerRow
 from lakelog.metadata.log_rows import any_of
 from lakelog.metadata.tail import LogEnd
 from lakelog.model import derived
+from lakelog.model.hazards import Hazard
+from lakelog.model.input_settings import LATE_FILE
 from lakelog.model.loads import OffsetRange
 from lakelog.model.ordering import is_higher_version
 from lakelog.model.spark_functions import F
@@ -52,7 +54,7 @@ WARNINGS = {
     BLENDED: "Records of the corrected file were skipped for later partial updates, which may carry values of the"
     " reverted file. Load those rows again.",
 }
-LATE_FILE = "is older than files that were loaded before it, so records of keys that those changed were skipped."
+PLACED_EARLIER = "is older than files that were loaded before it, so records of keys that those changed were skipped."
 
 
 @dataclass(frozen=True)
@@ -256,7 +258,7 @@ def take_place(
     _require_place(log, correction, counts, rows)
     warnings = {sentence: counts[fate] for fate, sentence in WARNINGS.items() if fate in counts}
     if correction.placement and warnings:
-        warnings = {f"{correction.paths[0]} {LATE_FILE}": sum(warnings.values())}
+        warnings = {f"{correction.paths[0]} {PLACED_EARLIER}": sum(warnings.values())}
     hazards = _describe_uncertain(counts[UNCERTAIN]) if UNCERTAIN in counts else ()
     kept = rows.join(fates, "row_order", "left").filter(~F.col("fate").isin(SUPERSEDED, BLENDED).eqNullSafe(True))
     if NARROWED in counts:
@@ -408,10 +410,13 @@ def _require_place(log: TopicLog, correction: Correction, counts: Mapping[str, i
     )
 
 
-def _describe_uncertain(count: int) -> tuple[str]:
+def _describe_uncertain(count: int) -> tuple[Hazard]:
     return (
-        f"The corrected file inserts {format_count(count, 'record')} whose keys a later load may have deleted. The log"
-        " no longer has those deletes.",
+        Hazard(
+            f"The corrected file inserts {format_count(count, 'record')} whose keys a later load may have deleted."
+            " The log no longer has those deletes.",
+            kind=LATE_FILE,
+        ),
     )
 
 

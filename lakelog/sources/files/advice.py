@@ -7,10 +7,10 @@ import json
 from collections.abc import Mapping, Sequence
 
 from lakelog.errors import NOTHING_WRITTEN, InvalidRequest, Refused
-from lakelog.ingest.staging.hazards import Hazard
 from lakelog.log.ledger import LedgerEntry
+from lakelog.model.hazards import Hazard
 from lakelog.model.hints import cli_hint, command_hint, locate_source_option, spell_source_option
-from lakelog.model.input_settings import ALLOWED_HAZARDS, EMPTY_DUMP
+from lakelog.model.input_settings import ALLOWED_HAZARDS, COPIED_FILE, EMPTY_DUMP, LATE_FILE
 from lakelog.model.text import choose_hint, format_count
 from lakelog.sources.files.listing import File
 from lakelog.sources.files.name_order import ARRIVAL, AUTO, MODIFIED, NAME
@@ -62,12 +62,13 @@ def describe_missing_parts(count: int, previous: str, expected: int) -> str:
     return f"it has {format_count(count, 'part')}, and {previous} had {expected}; to load it as it is, set {setting}"
 
 
-def describe_late_dump(name: str, newer: str, *, by_name: bool) -> str:
+def describe_late_dump(name: str, newer: str, *, by_name: bool) -> Hazard:
     """Describe the hazard of a dump that seems older than a loaded dump, by its name or its modification time."""
-    return (
+    return Hazard(
         f"The dump {name} arrived after {newer}, and replaces its rows. To skip older dumps, set"
         f" {_locate_order(NAME if by_name else MODIFIED)}; if this one is loaded, sync {newer} again. If the last dump"
-        f" to arrive is the newest, set {_spell_order(ARRIVAL)}."
+        f" to arrive is the newest, set {_spell_order(ARRIVAL)}.",
+        kind=LATE_FILE,
     )
 
 
@@ -75,6 +76,7 @@ def describe_equal_dump(name: str, original: str) -> Hazard:
     """Describe the hazard of two dumps with the same content, whose names do not say which dump is newer."""
     return Hazard(
         f"The dump {_describe_copy(name, original)} If it is a new dump, set {_spell_order(ARRIVAL)}.",
+        kind=COPIED_FILE,
         exclude=list_exclude(name),
     )
 
@@ -84,6 +86,7 @@ def describe_equal_changes(name: str, original: str) -> Hazard:
     return Hazard(
         f"{_describe_copy(name, original)} If a higher number always means new changes, set {_spell_order(NAME)}."
         f" If every new name does, set {_spell_order(MODIFIED)}.",
+        kind=COPIED_FILE,
         exclude=list_exclude(name),
     )
 
@@ -95,12 +98,14 @@ def _describe_copy(name: str, original: str) -> str:
     )
 
 
-def describe_late_changes(name: str, newer: str, *, is_certain: bool) -> str:
+def describe_late_changes(name: str, newer: str, *, is_certain: bool) -> Hazard:
     """Describe the hazard of appending a late file as the newest. If it is certainly late, its place was not found."""
     problem = f"{name} arrived after {newer}, and replaces later changes of its keys."
     if is_certain:
-        return f"{problem} The log no longer has those loads. Append a copy without the rows that have changed since."
-    return f"{problem} To keep the later changes, set {_locate_order(NAME)}. {_advise_arrival()}"
+        remedy = "The log no longer has those loads. Append a copy without the rows that have changed since."
+    else:
+        remedy = f"To keep the later changes, set {_locate_order(NAME)}. {_advise_arrival()}"
+    return Hazard(f"{problem} {remedy}", kind=LATE_FILE)
 
 
 def describe_arrival(name: str, doubt: str) -> str:

@@ -12,12 +12,12 @@ from lakelog.errors import InvalidRequest, LakelogError, LogIncomplete, Refused,
 from lakelog.ingest.columns import fold_name, list_names
 from lakelog.ingest.files.partitions import FileInDirectory
 from lakelog.ingest.inputs.opening import FileOptions
-from lakelog.ingest.staging.hazards import Hazard, apply_policy, locate_hazard
 from lakelog.log import ledger, withdrawn
 from lakelog.log.ledger import LedgerEntry, SourceToken
 from lakelog.log.loads import Appends
 from lakelog.metadata.tail import read_log_end
-from lakelog.model.input_settings import ALLOWED_HAZARDS
+from lakelog.model.hazards import Hazard, apply_policy, is_reported, locate_hazard
+from lakelog.model.input_settings import ALLOWED_HAZARDS, UNSYNCED_DUMP
 from lakelog.model.mapping import DMS
 from lakelog.model.results import Appended, Taken, TakenBatch
 from lakelog.model.text import format_count
@@ -308,7 +308,7 @@ class _Loader:
         name = load.delivery.name
         mapping = self.source.mapping
         if load.hazard:
-            return apply_policy(self.topic.config, {locate_hazard(load.hazard, load.delivery.files[0].path): 0})
+            return apply_policy(self.topic, {locate_hazard(load.hazard, load.delivery.files[0].path): 0})
         if load.completes:
             return {f"{name} has grown since it was loaded, so all of it was loaded again.": 0}
         if load.is_first_reuse and self._looks_for_dumps:
@@ -317,7 +317,7 @@ class _Loader:
             remedy = f"{dumps.ADVICE} To delete them, {advice.advise_on_sync()}"
             if reason:
                 return apply_policy(
-                    self.topic.config, {Hazard(f"{reason} {remedy}", file=load.delivery.files[0].path): 0}
+                    self.topic, {Hazard(f"{reason} {remedy}", kind=UNSYNCED_DUMP, file=load.delivery.files[0].path): 0}
                 )
             return {f"{name} has new content, which was loaded as further changes. {remedy}": 0}
         if mapping.preset == DMS and not load.is_correction:
@@ -329,7 +329,7 @@ class _Loader:
 
     @property
     def _looks_for_dumps(self) -> bool:
-        return self.source.may_have_dumps and self.topic.config.text("input.hazards") != "ignore"
+        return self.source.may_have_dumps and is_reported(self.topic.config, UNSYNCED_DUMP)
 
     def _find_dump_warning(self) -> dict[str, int]:
         """Return a warning if a young source has files that look like full dumps, and no other way to delete rows."""

@@ -6,6 +6,7 @@ import datetime
 from dataclasses import dataclass, field
 
 from lakelog.log.ledger import LedgerEntry, Placement
+from lakelog.model.hazards import Hazard
 from lakelog.sources.files.deliveries import Delivery
 from lakelog.sources.files.listing import File
 
@@ -35,7 +36,7 @@ class Load:
     placement: Placement | None = None
     completes: LedgerEntry | None = None
     is_first_reuse: bool = False
-    hazard: str = ""
+    hazard: Hazard | None = None
     day: datetime.date | None = field(default=None, compare=False)
 
     @property

@@ -15,10 +15,11 @@ from lakelog.checks.sync import Difference
 from lakelog.errors import NOTHING_WRITTEN, Conflict, FencedEpoch, Invalid, InvalidRequest, extend_message
 from lakelog.ingest.columns import fold_name, list_names
 from lakelog.ingest.inputs.tabular import CORRUPT, flatten_type, flatten_types
-from lakelog.ingest.staging.hazards import apply_policy
 from lakelog.latest.erasure.erased_keys import describe_erased, select_is_erased
 from lakelog.metadata.tail import read_log_end
+from lakelog.model.hazards import Hazard, apply_policy
 from lakelog.model.hints import compare_hint, configure_hint, copy_hint
+from lakelog.model.input_settings import DROPPED_COLUMN
 from lakelog.model.limits import BROADCAST_MAX_KEYS, INTERPRETED_MAX_ROWS
 from lakelog.model.names import quote_identifier
 from lakelog.model.records import UNUSED_FIELD, as_datetime, build_size_sql, format_ddl
@@ -313,12 +314,15 @@ def _warn_of_dropped_columns(topic: Topic, reader: JdbcTableReader) -> dict[str,
     dropped = following.list_dropped_columns(topic, reader)
     excluded = [name for name in dropped if fold_name(name) in map(fold_name, reader.source.exclude_columns)]
     gone = [name for name in dropped if name not in (*excluded, UNUSED_FIELD)]
-    hazard = f"{reader.table.table} has no column {', '.join(gone)}, so NULL replaces the topic's values."
+    hazard = Hazard(
+        f"{reader.table.table} has no column {', '.join(gone)}, so NULL replaces the topic's values.",
+        kind=DROPPED_COLUMN,
+    )
     notice = (
         f"NULL replaces the values of the excluded column {', '.join(excluded)}. The log and older table versions keep"
         " them until compaction and VACUUM remove them."
     )
-    return apply_policy(topic.config, {hazard: 0} if gone else {}) | ({notice: 0} if excluded else {})
+    return apply_policy(topic, {hazard: 0} if gone else {}) | ({notice: 0} if excluded else {})
 
 
 def _count_missed(topic: Topic, reader: JdbcTableReader, difference: Difference, start: int) -> dict[str, int]:

@@ -14,11 +14,12 @@ from lakelog.ingest.inputs.mapping import parse_known_columns, translate_mapping
 from lakelog.ingest.inputs.opening import FileOptions
 from lakelog.ingest.messages.kafka import KafkaRecords
 from lakelog.ingest.request import Request
-from lakelog.ingest.staging import hazards
 from lakelog.ingest.transforms.applying import open_records
 from lakelog.latest.fresh import read_fresh_rows, read_topic_state
 from lakelog.log.loads import Appends
+from lakelog.model.hazards import Hazard, apply_policy
 from lakelog.model.hints import command_hint, locate_source_option
+from lakelog.model.input_settings import MISSING_KEYS
 from lakelog.model.mapping import RowMapping
 from lakelog.model.records import build_schema
 from lakelog.model.results import Appended
@@ -94,11 +95,8 @@ def resync(
             source=str(source),
             count=count,
         )
-    warning = f"{problem} Retention or another writer can be the cause too. {remedy}"
-    # Kafka's retention removes keys in ordinary use, which must not stop a topic from `init`.
-    if topic.config.text(hazards.SETTING) == "fail_except_missing":
-        return Resynced(warnings={warning: 0})
-    return Resynced(warnings=hazards.apply_policy(topic.config, {warning: 0}))
+    hazard = Hazard(f"{problem} Retention or another writer can be the cause too. {remedy}", kind=MISSING_KEYS)
+    return Resynced(warnings=apply_policy(topic, {hazard: 0}))
 
 
 def _find_missing_rows(topic: Topic, source: KafkaSettings, connection: Connection, decoding: Decoding) -> DataFrame:

@@ -200,9 +200,9 @@ def test_failover_is_seen_in_the_server_id_alone(lake, tmp_path):
     for event in (old, new):
         del event["source"]["ts_ms"]
     append(topic, tmp_path, old)
-    with pytest.raises(InvalidRequest, match=r"positions went back .* set input.hazards=warn"):
+    with pytest.raises(InvalidRequest, match=r"positions went back .*hazards.allowed.*restarted_positions"):
         append(topic, tmp_path, new)
-    topic.configure({"input.hazards": "warn"})
+    topic.configure({"input.hazards.allowed": "restarted_positions"})
     append(topic, tmp_path, new)
     assert read_rows(topic) == [(1, "Van Ace")]
 

@@ -3,15 +3,17 @@
 import gzip
 import uuid
 from dataclasses import replace
+from functools import partial
+from types import SimpleNamespace
 
 import pytest
 
 from lakelog import InvalidConfig, Refused
 from lakelog.errors import InvalidRequest
-from lakelog.ingest.staging.hazards import apply_policy, locate_hazard
 from lakelog.model.config import TopicConfig
+from lakelog.model.hazards import apply_policy, locate_hazard
 from lakelog.sources.files import bad_files, batches, parts
-from lakelog.sources.files.advice import describe_equal_changes, describe_equal_dump
+from lakelog.sources.files.advice import describe_equal_changes, describe_equal_dump, describe_late_dump
 from lakelog.sources.files.directory import DirectorySource
 from lakelog.sources.files.listing import File
 from tests.sources.files.folders import START, Folder, PlannedTopic
@@ -273,13 +275,15 @@ def test_a_stop_names_its_topic_and_then_its_file(problem):
     assert error.problem == "t: /in/d1.csv: the dump is empty."
 
 
-@pytest.mark.parametrize("describe", [describe_equal_dump, describe_equal_changes, "{} is older than {}.".format])
+@pytest.mark.parametrize(
+    "describe", [describe_equal_dump, describe_equal_changes, partial(describe_late_dump, by_name=True)]
+)
 def test_a_stop_proposes_exclude_once(describe):
     topic = create(sync=True)
     topic.folder.write("d2.csv", encode([(2, 2)]))
     hazard = locate_hazard(describe("d2.csv", "d1.csv"), "/in/d2.csv")
     with pytest.raises(InvalidRequest) as stopped:
-        apply_policy(TopicConfig({"input.hazards": "fail"}), {hazard: 0})
+        apply_policy(SimpleNamespace(name="t", config=TopicConfig({"input.hazards": "fail"})), {hazard: 0})
     bad_files.explain_stop(stopped.value, "t", DirectorySource("/in"), topic.plan().loads[0].delivery, waiting=1)
     assert str(stopped.value).count('exclude = ["d2.csv"]') == 1
 
