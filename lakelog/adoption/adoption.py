@@ -42,6 +42,7 @@ from lakelog.setup.topic_setup import Dialog, SetupRequest
 from lakelog.sources.adoption import take_over
 from lakelog.sources.append import append_from
 from lakelog.sources.protocol import explain_differences
+from lakelog.sources.volatile import list_volatile_columns
 from lakelog.storage import frames, table_properties, tables
 
 if TYPE_CHECKING:
@@ -319,7 +320,8 @@ class Adoption(Course):
                 topic.configure({setting: ",".join([*stored, *added])})
 
     def _list_volatile(self, settings: Settings) -> list[str]:
-        return [name for source in settings.sources[self._request.topic] for name in source.mapping.volatile_columns]
+        name = self._request.topic
+        return list_volatile_columns(self._lake.topic(name), settings.sources[name])
 
     def _load(self, topic: Topic, sources: Sequence[Source]) -> None:
         for taken in append_from(topic, sources):

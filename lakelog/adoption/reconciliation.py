@@ -7,6 +7,8 @@ from typing import TYPE_CHECKING, Any, NamedTuple
 
 from lakelog.errors import Refused
 from lakelog.latest.fresh import build_records_sql, plan_pinned_query
+from lakelog.model.column_settings import select_columns
+from lakelog.model.config import INSERT_ONLY_COLUMNS
 from lakelog.model.equality import build_comparable_sql
 from lakelog.model.hints import configure_hint
 from lakelog.model.names import quote_identifier
@@ -63,10 +65,12 @@ def reconcile(
     )
     theirs = table.select("key", widen_column(table["value"], stored, value_type).alias("theirs"))
     places = differences.select("key", "is_kept", "shown.partition", "shown.offset")
-    logged = plan_pinned_query(log, build_records_sql(log, log_version)).selectExpr(
-        "`partition`", "`offset`", "value AS shown"
-    )
-    rows = ours.join(theirs, "key", "full").join(places.join(logged, ["partition", "offset"], "left"), "key", "left")
+    logged = plan_pinned_query(log, build_records_sql(log, log_version))
+    shown = logged.selectExpr("`partition`", "`offset`", "value AS shown", "version AS shown_version")
+    rows = ours.join(theirs, "key", "full").join(places.join(shown, ["partition", "offset"], "left"), "key", "left")
+    if insert_only := select_columns(log, INSERT_ONLY_COLUMNS):
+        last = [F.max(name).alias(f"deleted_{name}") for name in ("offset", "version")]
+        rows = rows.join(logged.filter("tombstone").groupBy("key").agg(*last), "key", "left")
     is_stored = F.col("theirs").isNotNull()
 
     def differs(name: str, other: str) -> str:
@@ -77,6 +81,9 @@ def reconcile(
         is_supplied = f"shown IS NOT NULL AND ours.{quote_identifier(name)} IS NOT NULL AND {differs(name, 'shown')}"
         if name in stamped:
             is_supplied = "is_kept IS FALSE"
+        elif name in insert_only:
+            # An update may have set the column before it became insert-only. Only a new insert counts.
+            is_supplied += " AND (deleted_offset > `offset` OR deleted_version > shown_version) IS TRUE"
         return f"({differs(name, 'theirs')} AND NOT ({is_supplied}))" if name in own_columns else "false"
 
     def choose_field(name: str) -> Column:

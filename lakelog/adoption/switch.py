@@ -16,6 +16,7 @@ from lakelog.adoption.first_publish import publish_over, require_unchanged
 from lakelog.adoption.reconciliation import reconcile
 from lakelog.api.operations import merge
 from lakelog.api.operations.appending.append import append_prepared, read_current_rows
+from lakelog.api.operations.appending.checklist import STATED_ROW_CHECKS
 from lakelog.api.operations.publishing import publish_audited, require_audit
 from lakelog.api.topic import Topic
 from lakelog.errors import InvalidRequest
@@ -35,7 +36,7 @@ from lakelog.model.warning import warn
 from lakelog.model.widening import add_fields, order_fields, plan_type_changes
 from lakelog.publishing import columns, publish, state, target
 from lakelog.publishing.adoption import ExistingTable
-from lakelog.publishing.comparison.difference_report import report_differences
+from lakelog.publishing.comparison.difference_report import advise_on_stamps, report_differences
 from lakelog.publishing.comparison.differences import SWITCH_LOAD_PREFIX, Differences, classify_differences
 from lakelog.storage import filesystem, frames, table_properties, tables
 
@@ -240,11 +241,11 @@ def _keep_differences(
         require_unchanged(log, existing.table, existing.version)
         # The rows are the table's own, so they pass no quality rule and need no completion.
         options = AppendOptions(token=SWITCH_LOAD_PREFIX + uuid.uuid4().hex, as_of=end)
-        append_prepared(context, reconciled.records, FileOptions(), options, rewrite=lambda _, rows, *__: rows)
+        append_prepared(context, reconciled.records, FileOptions(), options, checks=STATED_ROW_CHECKS)
         # The trial's snapshots lack what the table keeps, so none of them may be the newest.
         topic.snapshot(note=f"switch to {existing.table}")
     corrected = compared.mistakes if corrects else 0
-    notes = list(doubts)
+    notes = [*doubts, *advise_on_stamps(found)]
     if deleted := deletes.if_corrected if corrects else deletes.certain:
         notes.append(
             f"The switch deleted {format_count(deleted, 'row')} that version {existing.version} of the table has."

@@ -25,6 +25,7 @@ class Takeover:
         epoch: The log's epoch in which the sources last got their positions.
         sources: The ledger keys of the topic's first sources. Sources that are added later load like any other.
         unsampled: The keys of the sources that were empty, so that their columns are still unknown.
+        volatile: By the key of each source with a transform, the columns that this takes from the clock or from chance.
     """
 
     table_version: int
@@ -32,6 +33,7 @@ class Takeover:
     epoch: int | None = None
     sources: list[str] = field(default_factory=list)
     unsampled: list[str] = field(default_factory=list)
+    volatile: dict[str, list[str]] = field(default_factory=dict)
 
     @classmethod
     def parse(cls, properties: Mapping[str, str]) -> Takeover | None:
@@ -39,7 +41,7 @@ class Takeover:
         if TAKEOVER not in properties:
             return None
         stored = json.loads(properties[TAKEOVER])
-        return cls(**{item.name: stored[item.name] for item in fields(cls)})
+        return cls(**{item.name: stored[item.name] for item in fields(cls) if item.name in stored})
 
     def store(self, log: TopicLog) -> None:
         """Commit the state."""

@@ -100,11 +100,6 @@ class RowMapping:
         """The select expressions that do more than keep or rename columns."""
         return [item for item in self.select if not item.startswith("*") and not parse_rename(item)]
 
-    @property
-    def volatile_columns(self) -> list[str]:
-        """The columns that ``select`` computes from the clock or at random, which differ in every evaluation."""
-        return self.trace_volatile(())
-
     def trace_volatile(self, inputs: Collection[str]) -> list[str]:
         """List the output columns that come from the clock, from chance, or from such columns of the input."""
         readable = set(map(str.lower, inputs))

@@ -17,6 +17,7 @@ from lakelog.model.names import TableRef
 from lakelog.model.records import format_ddl
 from lakelog.model.toml_tables import flatten_table
 from lakelog.model.transform import INPUT_TYPES
+from lakelog.model.widening import build_struct
 from lakelog.setup import init
 from lakelog.setup.init import NONE, Choices
 from lakelog.setup.map_columns import propose_maps
@@ -285,6 +286,11 @@ def _propose_option(
 
 def _list_proposals(request: SetupRequest, sample: Sample, unmapped: Sample) -> dict[str, Any]:
     proposed = init.propose(request.topic, sample, request.choices)
+    if proposed.order_by and request.adopted_columns is not None:
+        # The time at which a job has read an event says nothing about the event.
+        volatile = request.source.mapping.trace_volatile(unmapped.find_volatile())
+        stable = build_struct({field.name: field.dataType for field in sample.schema if field.name not in volatile})
+        proposed = init.propose(request.topic, replace(sample, schema=stable), request.choices)
     if request.source.mapping.select and not request.source.mapping.preset:
         proposed = replace(proposed, delete_when=init.propose(request.topic, unmapped, request.choices).delete_when)
     return {name: text for name, text in vars(proposed).items() if text is not None}

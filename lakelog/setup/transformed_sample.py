@@ -17,6 +17,7 @@ from lakelog.ingest.inputs.tabular import CORRUPT, PROBLEM, TabularInput
 from lakelog.ingest.messages.kafka import DerivedTopic
 from lakelog.ingest.transforms.applying import TransformedInput, open_records
 from lakelog.ingest.transforms.doubts import list_doubts
+from lakelog.ingest.transforms.volatile import find_volatile_results
 from lakelog.model.config import did_you_mean
 from lakelog.model.hints import name_option
 from lakelog.model.names import quote_identifier
@@ -77,6 +78,7 @@ def transform_sample(sampler: Sampler[Any], sample: Sample | DerivedTopic, trans
         key_columns=sample.key_columns if set(sample.key_columns) <= set(schema.names) else (),
         stated=tuple(column.name for column in schema if drop_untyped(column.dataType) is not None),
         infer_schema=None,
+        find_volatile=functools.partial(find_volatile_results, next(iter(results.values())).call_again),
     )
     return TransformedSample(transformed, {INPUT_TYPES: input_types} if input_types else {})
 

@@ -132,6 +132,18 @@ def test_messages_count_by_time_after_compaction_and_an_erasure(lake, clock, tmp
 
 
 @pytest.mark.long
+def test_without_an_ordering_column_only_the_rows_of_one_file_tie(lake, tmp_path):
+    topic = lake.create_topic("t", key="id BIGINT", value="qty BIGINT")
+    for name, rows in {"a": "1,1\n1,2", "b": "2,1\n2,2\n3,1", "c": "3,2\n4,1"}.items():
+        (tmp_path / f"{name}.csv").write_text(f"id,qty\n{rows}\n")
+    for names in ("a", "bc"):
+        topic.append([str(tmp_path / f"{name}.csv") for name in names])
+    write(tmp_path / "theirs", "id qty", [(key, 1) for key in range(1, 5)])
+    (result,) = lake.compare({}, topic="t", with_table=tmp_path / "theirs")
+    assert {key: cause for key, (cause, _) in explain(result).items()} == {1: "tie", 2: "tie", 3: "mistake"}
+
+
+@pytest.mark.long
 def test_a_skipped_insert_is_a_mistake_and_the_clock_is_not_compared(lake, tmp_path):
     topic = lake.create_topic("t", key="id BIGINT", value="rev BIGINT, day STRING", config=ORDERED)
     topic.append([{"id": 1, "rev": 1}])

@@ -237,6 +237,17 @@ def test_without_an_ordering_column_the_position_is_stated(shop):
     assert shop.read() == EXPECTED
 
 
+@with_sources("table")
+def test_without_an_ordering_column_optimize_hides_no_change(shop):
+    shop.create_table([(3, 31, 1), (5, 50, 1), *(row for row in ROWS if row[0] not in (3, 5))])
+    shop.source.send(PENDING[:2])
+    shop.lake.spark.sql(f"OPTIMIZE {shop.source.name}")
+    shop.adopt(None)
+    shop.ask("none of them equals its row", select="id, -qty AS qty, rev")
+    shop.run()
+    assert {key: qty for key, (qty, _) in shop.read().items()} == {1: 12, 3: 31, 5: 50, 6: 60, 9: 90}
+
+
 @with_sources("folder")
 def test_a_file_that_the_old_job_has_applied_in_part_is_loaded(shop):
     shop.source.send([*PENDING, (8, 80, 1, "I")])

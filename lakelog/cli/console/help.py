@@ -26,7 +26,7 @@ MAIN_OPTIONS = "Options"
 # The parameters of each group, by name. The first match applies, and the rest are a command's main options.
 OPTION_GROUPS: Mapping[str, Collection[str]] = {
     MAIN_OPTIONS: ("delete_when", "sync"),
-    "Rows and columns": (*MAPPING_OPTIONS, "types", "insert_only"),
+    "Rows and columns": (*MAPPING_OPTIONS, "types", "insert_only", "change_only"),
     "The topic": ("setting", "topic_settings", "partitions", "deletion_vectors"),
     "Files and folders": FOLDER_OPTIONS,
     "File formats": FILE_OPTIONS,

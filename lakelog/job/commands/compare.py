@@ -27,6 +27,7 @@ from lakelog.sources.jdbc.comparison import Comparison
 from lakelog.sources.jdbc.source import JdbcSource
 from lakelog.sources.protocol import explain_differences
 from lakelog.sources.table import TableSource
+from lakelog.sources.volatile import list_volatile_columns
 from lakelog.storage import own_session
 from lakelog.storage.lost_executors import repeat_if_lost
 from lakelog.storage.tables import read_latest_version
@@ -110,9 +111,7 @@ class _Comparer:
             if not settings.sources.get(name) and ledger.list_sources(log):
                 is_loaded = False
                 self._warnings[name] = ["The configuration has none of its sources, so nothing new was loaded."]
-            ignored = [
-                column for source in settings.sources.get(name, ()) for column in source.mapping.volatile_columns
-            ]
+            ignored = list_volatile_columns(self._lake.topic(name), settings.sources.get(name, ()))
 
             def report(_: object) -> ComparedWithTable:
                 found = classify_differences(log, table, version=version, ignored=ignored, is_loaded=is_loaded)

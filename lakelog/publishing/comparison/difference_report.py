@@ -50,7 +50,7 @@ def report_differences(log: TopicLog, differences: Differences, warnings: Sequen
             columns = {row["name"]: row["count"] for row in names.groupBy("name").count().collect()}
         if causes:
             examples = _collect_examples(rows.filter(F.col("cause") != ERASED))
-    warnings = [*warnings, *_advise_on_stamps(differences), *_advise_on_ties(log, differences, examples)]
+    warnings = [*warnings, *advise_on_stamps(differences), *_advise_on_ties(log, differences, examples)]
     return ComparedWithTable(
         topic=log.name,
         source=str(differences.table),
@@ -72,7 +72,7 @@ def report_differences(log: TopicLog, differences: Differences, warnings: Sequen
     )
 
 
-def _advise_on_stamps(differences: Differences) -> list[str]:
+def advise_on_stamps(differences: Differences) -> list[str]:
     """Name the options with which the topic would keep the columns from the clock as the other job does."""
     advice = []
     for option, in_changes, rows in (("insert_only", True, "it updates"), ("change_only", False, "arrive unchanged")):

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import functools
 from dataclasses import dataclass, replace
 from typing import TYPE_CHECKING
 
@@ -10,12 +9,16 @@ from lakelog.api.binding.context import TopicContext
 from lakelog.api.operations.appending.append import open_source
 from lakelog.api.operations.appending.parsing import parse_input
 from lakelog.ingest.inputs.tabular import TabularInput, get_column
+from lakelog.ingest.request import RecordSource
+from lakelog.ingest.transforms.applying import TransformedInput
+from lakelog.ingest.transforms.volatile import find_volatile_results
 from lakelog.model.column_settings import select_columns
 from lakelog.model.config import KEPT_COLUMNS
+from lakelog.model.mapping import RowMapping
 from lakelog.model.spark_functions import F
 from lakelog.sources.adoption import applied_events
 from lakelog.sources.protocol import Source
-from lakelog.sources.replay import Position, Replay
+from lakelog.sources.replay import Part, Position, Replay
 from lakelog.storage import frames
 
 if TYPE_CHECKING:
@@ -24,17 +27,28 @@ if TYPE_CHECKING:
 
 @dataclass
 class SourceEvents:
-    """The events of one source, under its mapping."""
+    """The events of one source, under its mapping.
+
+    Attributes:
+        volatile_results: The columns that its transform takes from the clock. None until that has been called.
+    """
 
     context: TopicContext
     source: Source
     replay: Replay
+    volatile_results: list[str] | None = None
     _last_read: tuple[Position, DataFrame | None] | None = None
 
-    @functools.cached_property
+    @property
     def volatile(self) -> list[str]:
         """The columns that come from the clock, and so differ each time that an event is read."""
-        return self.source.mapping.volatile_columns
+        return self.source.mapping.trace_volatile(self.volatile_results or ())
+
+    def _open(self, part: Part, mapping: RowMapping) -> TabularInput | RecordSource:
+        opened = open_source(self.context, part.records, part.options, mapping)
+        if isinstance(opened, TransformedInput) and self.volatile_results is None:
+            self.volatile_results = find_volatile_results(opened.call_again)
+        return opened
 
     def read(self, before: Position) -> DataFrame | None:
         """Return the events before a position, as `applied_events` takes them, or None if there are none."""
@@ -47,7 +61,7 @@ class SourceEvents:
         mapping = self.source.mapping
         parts = []
         for part in self.replay.read(before):
-            opened = open_source(self.context, part.records, part.options, mapping)
+            opened = self._open(part, mapping)
             _, request = parse_input(log, opened, mapping, "ignore")
             located = part.locate(request.rows)
             parts.append(applied_events.reduce_to_events(log, located, self.volatile, is_partial=mapping.partial))
@@ -70,7 +84,7 @@ class SourceEvents:
         parts = []
         has_schema = True
         for part in self.replay.read(self.replay.end):
-            opened = open_source(self.context, part.records, part.options, mapping)
+            opened = self._open(part, mapping)
             has_schema &= isinstance(opened, TabularInput)
             rows = parse_input(log, opened, mapping, "ignore")[1].rows
             upserts = rows.filter("problem IS NULL AND value IS NOT NULL AND NOT tombstone")

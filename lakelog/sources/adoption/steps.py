@@ -12,6 +12,7 @@ from dataclasses import replace
 from typing import TYPE_CHECKING
 
 from lakelog.api.operations.appending.append import append_prepared, read_current_rows
+from lakelog.api.operations.appending.checklist import STATED_ROW_CHECKS
 from lakelog.checks import adopted_keys
 from lakelog.errors import Damaged, InvalidRequest, NotFound, Refused
 from lakelog.ingest.inputs.mapping import translate_mapping_errors
@@ -63,6 +64,7 @@ def take_over(topic: Topic, sources: Sequence[Source], *, as_options: bool = Fal
         state = Takeover.parse(topic._context.properties) or state
         identities = state.sources or [source.identity for source in sources]
         unsampled = set(state.unsampled if state.sources else identities)
+        volatile = dict(state.volatile)
         notes: list[str] = []
         for source in (source for source in sources if source.identity in identities):
             replay = source.open_replay(topic)
@@ -78,8 +80,11 @@ def take_over(topic: Topic, sources: Sequence[Source], *, as_options: bool = Fal
                     steps.skip_applied_events()
             if lacking is not None:
                 unsampled.discard(source.identity)
+            if steps.events.volatile_results is not None:
+                volatile[source.identity] = steps.events.volatile_results
             notes += steps.notes
-        if (after := replace(state, epoch=epoch, sources=identities, unsampled=sorted(unsampled))) != state:
+        after = replace(state, epoch=epoch, sources=identities, unsampled=sorted(unsampled), volatile=volatile)
+        if after != state:
             after.store(topic.log)
             topic.refresh()
         # An earlier attempt may have set the columns, and then stopped to ask for the position.
@@ -181,7 +186,7 @@ class _Steps:
         if baseline.size:
             # The rows are the table's own, so they pass no quality rule and need no completion.
             options = AppendOptions(as_of=end)
-            append_prepared(context, baseline.records, FileOptions(), options, rewrite=lambda _, rows, *__: rows)
+            append_prepared(context, baseline.records, FileOptions(), options, checks=STATED_ROW_CHECKS)
         if versions < keys:
             adopted_keys.forget_revision_counter(log, events=keys)
         self._note_unversioned(baseline.unversioned)

@@ -24,7 +24,7 @@ def test_columns_from_the_clock_are_traced_through_select():
         "*, current_date AS a, year(a) AS b, unix_timestamp() c, seen AS d, 0 AS loaded,"
         " upper(uuid) AS e, 'now()' AS f, unix_timestamp(at) AS g"
     )
-    assert mapping.volatile_columns == ["a", "b", "c"]
+    assert mapping.trace_volatile(()) == ["a", "b", "c"]
     assert mapping.trace_volatile(["seen", "loaded"]) == ["seen", "a", "b", "c", "d"]
 
 
