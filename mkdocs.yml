@@ -34,6 +34,7 @@ nav:
       - guides/change-formats.md
       - guides/delta-source.md
       - guides/mapping.md
+      - guides/transforms.md
       - guides/partial-updates.md
       - guides/full-dumps.md
       - guides/data-quality.md

@@ -109,7 +109,8 @@ class Lake(BaseLake):
             file_options: Any other option of the source, under its name in lakelog.toml. Examples are ``exclude``,
                 ``file_order`` and ``parts_by_date`` for a directory, ``delimiter``, ``date_format`` and ``record_path``
                 for its files, ``removed_rows`` for a Delta table, ``options`` and ``mirror`` for Kafka, and ``select``
-                and ``name`` for all.
+                and ``name`` for all. ``transform`` is a function that takes and returns a DataFrame, or its name as
+                ``"module:function"``. The key, the types and the conditions apply to its result.
 
         Returns:
             A mapping in the shape of lakelog.toml, for `run` and `apply`. The topic is under ``["topics"][topic]``.

@@ -21,9 +21,11 @@ from lakelog.setup.replacement import Replacement
 from lakelog.setup.topic_setup import Dialog, SetupRequest, derive_section
 from lakelog.sources.configured import parse_source
 from lakelog.sources.locations import correct_kind
-from lakelog.storage import table_properties
+from lakelog.storage import scratch, table_properties
 
 if TYPE_CHECKING:
+    from pyspark.sql import SparkSession
+
     from lakelog.api.base_lake import BaseLake
 
 # A topic's section of lakelog.toml.
@@ -92,7 +94,16 @@ class Course(ABC):
 
     def derive(self, request: SetupRequest) -> Section:
         """Sample the source, and return the section that fits it."""
-        return derive_section(request, self.dialog, lambda: self.store.open_lake().spark, self.store.read_defaults())
+        defaults = self.store.read_defaults()
+
+        def start_spark() -> SparkSession:
+            lake = self.store.open_lake()
+            # Without local checkpoints, a sample needs temporary files before its topic exists.
+            directory = str({**defaults, **request.settings}.get(scratch.SETTING, "")).strip()
+            scratch.current.set(scratch.ScratchSpace(lake.root, directory, lake.clock))
+            return lake.spark
+
+        return derive_section(request, self.dialog, start_spark, defaults)
 
     @abstractmethod
     def draft(self, request: SetupRequest) -> Section:

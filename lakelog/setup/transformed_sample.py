@@ -94,11 +94,17 @@ def _choose_input_types(sample: Sample, inputs: Mapping[str, Any], given: Mappin
     for records in inputs.values():
         untyped.update(map(fold_name, records.text) if isinstance(records, TabularInput) else sampled)
     types = {
-        spellings[name]: format_ddl(_complete_type(column.dataType, is_stated=column.name in sample.stated))
+        spellings[name]: _format_type(_complete_type(column.dataType, is_stated=column.name in sample.stated))
         for name, column in sampled.items()
         if name in untyped and name not in FLAT_FIELDS
     }
     return types | {spellings.get(fold_name(name), name): text for name, text in given.items()}
+
+
+def _format_type(data_type: DataType) -> str:
+    """Write a plain type in capitals, as a topic's declaration does. The fields of a struct keep their case."""
+    text = format_ddl(data_type)
+    return text if "<" in text else text.upper()
 
 
 def _complete_type(sampled: DataType, *, is_stated: bool) -> DataType:

@@ -71,7 +71,7 @@ def check_order(
         return {caution: found["size"]}
     hazard = Hazard(
         f"{file} has different rows for the key {format_json_key(found['first']['key'])}{others}. The rows of a table"
-        " have no order, and the topic has no ordering column, so any of them may win.",
+        " or a transform have no order, and the topic has no ordering column, so any of them may win.",
         fix=f"Set the topic up with {spell_option('order_by', 'COLUMN')}. To allow only this hazard, run {allow}.",
         kind=UNORDERED_ROWS,
         file=file,

@@ -13,6 +13,7 @@ from lakelog.ingest.files.file_order import format_file_path
 from lakelog.ingest.inputs.mapping import apply_mapping
 from lakelog.ingest.inputs.opening import FileOptions, open_input
 from lakelog.ingest.inputs.tabular import (
+    ABSENT,
     BLOCK,
     CORRUPT,
     EXTRA,
@@ -27,12 +28,12 @@ from lakelog.ingest.inputs.tabular import (
 )
 from lakelog.ingest.request import Request
 from lakelog.ingest.staging.groups import count_warnings
-from lakelog.ingest.staging.hazards import Hazard
 from lakelog.ingest.staging.invalid_records import read_line_numbers
 from lakelog.ingest.values import leading_zeros
 from lakelog.ingest.values.conversion import convert_column
 from lakelog.ingest.values.texts import is_parsed
 from lakelog.model import derived
+from lakelog.model.hazards import Hazard
 from lakelog.model.input_settings import ZERO_PADDED
 from lakelog.model.mapping import RowMapping
 from lakelog.model.names import quote_identifier
@@ -45,7 +46,7 @@ from lakelog.storage import frames
 from lakelog.storage.statement import plan_once
 
 if TYPE_CHECKING:
-    from pyspark.sql import Column, DataFrame, SparkSession
+    from pyspark.sql import Column, DataFrame, Row, SparkSession
     from pyspark.sql.types import DataType
 
 ALL_COLUMNS = RowMapping(select=("*",))
@@ -145,11 +146,16 @@ def _divide_rows(table: TabularInput, types: Mapping[str, DataType], *, is_decod
     if is_decoded:
         uses["_tombstone"] = F.col("_tombstone")
     notes = [F.col(name).alias(name.removeprefix(EXTRA)) for name in rows.columns if name.startswith(f"{EXTRA}warning")]
+    # Producers of messages omit optional fields, and a batch may be a single message.
+    expected = list(types) if is_decoded and not table.origin.offsets and ABSENT in rows.columns else []
+    is_upsert = is_valid & ~get_column(rows, "_tombstone", "boolean")
+    absences = [F.bool_and(F.when(is_upsert, F.array_contains(ABSENT, name))) for name in expected]
     summary = rows.groupBy(F.col(SRC).alias("src"), *notes).agg(
         F.count("*").alias("all"),
         F.count_if(is_valid).alias("valid"),
         F.count_if(is_invalid).alias("invalid"),
         F.count_if(is_tombstone).alias("tombstones"),
+        F.array(*absences).cast("array<boolean>").alias("absences"),
         *[F.count_if(is_valid & is_used).alias(name) for name, is_used in uses.items()],
     )
     with plan_once(rows.sparkSession):
@@ -170,7 +176,7 @@ def _divide_rows(table: TabularInput, types: Mapping[str, DataType], *, is_decod
         missing = {name: F.lit(None).cast(types[name]) for name in types if name not in columns}
         valid = frames.set_columns(valid, missing)
         columns = list(dict.fromkeys([*types, *columns]))
-    warnings = {**table.origin.warnings, **count_warnings(summary, groups)}
+    warnings = {**table.origin.warnings, **count_warnings(summary, groups), **_list_absences(expected, groups)}
     hazards = (*table.origin.hazards, *_list_lost_zeros(types, warnings))
     return TypedRows(
         replace(table, origin=replace(table.origin, warnings=warnings, hazards=hazards)),
@@ -180,6 +186,19 @@ def _divide_rows(table: TabularInput, types: Mapping[str, DataType], *, is_decod
         invalid=_select_problems(rows.filter(is_invalid), table.origin, list(sizes)) if occurs("invalid") else None,
         tombstones=rows.filter(is_tombstone) if occurs("tombstones") else None,
     )
+
+
+def _list_absences(expected: Sequence[str], groups: Sequence[Row]) -> dict[str, int]:
+    """Warn of the first JSON file that lacks each field. The sender may have renamed it."""
+    first_files: dict[str, list[str]] = {}
+    for index, name in enumerate(expected):
+        lacking = {group["src"] for group in groups if group["absences"][index]}
+        lacking -= {group["src"] for group in groups if group["absences"][index] is False}
+        if lacking:
+            first_files.setdefault(format_file_path(min(lacking)), []).append(name)
+    return {
+        f"{file} has no field {', '.join(names)}, so the transform got NULL.": 0 for file, names in first_files.items()
+    }
 
 
 def _list_lost_zeros(types: Mapping[str, DataType], warnings: Mapping[str, int]) -> list[Hazard]:

@@ -34,6 +34,20 @@ def read_table(spark, table, *columns):
     return sorted(map(tuple, spark.table(name).select(*columns or "*").collect()))
 
 
+def check_adoption(lake, source, table):
+    """Adopt a table that has the first of a source's two rows, (1, 1, 10) and (1, 3, 20). Only the second loads."""
+    lake.spark.sql(f"CREATE TABLE delta.`{table}` USING delta AS SELECT 1 AS id, 1 AS qty, 'Ayr' AS town, 2 AS net")
+    with warnings.catch_warnings():
+        warnings.simplefilter("ignore")
+        adopted = lake.adopt(
+            "orders", str(table), source=source, key_columns="id", order_by="qty", transform=join_towns
+        )
+    assert "join_towns" in adopted.to_json()
+    lake.run(adopted.configuration)
+    assert read_table(lake.spark, table) == [(1, 3, "Ely", 6)]
+    assert lake.topic("orders").read().count() == 2
+
+
 class Orders:
     """The topic from `Lake.init`. ``warnings`` has the text of those that the last call gave."""
 

@@ -1,0 +1,107 @@
+"""What a transform gets, and what becomes of its results and its faults, without a topic."""
+
+import re
+
+import pytest
+
+from lakelog import InvalidRequest
+from lakelog.ingest.inputs.opening import FileOptions
+from lakelog.ingest.inputs.plans import explain_frame
+from lakelog.ingest.inputs.tabular import CORRUPT, LINE, SRC
+from lakelog.ingest.sharing import MustSplit
+from lakelog.ingest.transforms.applying import open_records
+from lakelog.ingest.transforms.doubts import list_doubts
+from lakelog.model.records import Types, build_schema
+from lakelog.model.spark_functions import F
+from lakelog.model.transform import Deliveries, Transform
+from tests.ingest.transforms.shop import write
+
+pytestmark = pytest.mark.long
+
+
+def apply(spark, records, function, types=None, **details):
+    deliveries = Deliveries(records, Transform(function, input_types=types or {}), **details)
+    return open_records(spark, deliveries, FileOptions(), Types(build_schema(id="long"), build_schema(qty="long")))
+
+
+def build_deliveries(spark, count):
+    """Return deliveries of two rows each."""
+    return spark.range(2 * count).selectExpr("id", f"concat('/it\\'s/', id DIV 2) AS {SRC}")
+
+
+def test_each_delivery_of_a_large_backlog_is_computed_once(spark, monkeypatch):
+    monkeypatch.setattr("lakelog.ingest.transforms.calls.MAX_SCANNED_ROWS", 1)
+    token = F.expr("reflect('java.util.UUID', 'randomUUID') AS token")
+    result = apply(spark, build_deliveries(spark, 10), lambda df: df.agg(F.sum("id").alias("total")).select("*", token))
+
+    rows = result.rows.collect()
+    assert {row[SRC]: row["total"] for row in rows} == {f"/it's/{index}": 4 * index + 1 for index in range(10)}
+    assert result.rows.collect() == rows
+
+
+def test_results_with_other_columns_do_not_share_an_append(spark):
+    with pytest.raises(MustSplit):
+        apply(spark, build_deliveries(spark, 2), lambda df: df.toDF(f"c{df.first().id}"), may_split=True)
+
+
+def test_csv_has_the_stored_names_and_types(spark, tmp_path):
+    write(tmp_path / "a.csv", 'ID,unit price,code,new\n01,"",007,5\n2,dear,8,6\n')
+    seen = []
+
+    def observe(df):
+        seen.append((df.dtypes, list(map(tuple, df.collect()))))
+        return df
+
+    result = apply(spark, [tmp_path / "a.csv"], observe, {"id": "BIGINT", "Unit Price": "DOUBLE", "code": "STRING"})
+
+    types = [("id", "bigint"), ("Unit Price", "double"), ("code", "string"), ("new", "string")]
+    assert seen == [(types, [(1, None, "007", "5")])]
+    (invalid,) = result.rows.filter(F.col(CORRUPT).isNotNull()).collect()
+    assert (invalid[LINE], invalid["id"]) == (3, None)
+    assert "input_types" in invalid[CORRUPT]
+    assert [hazard.kind for hazard in result.origin.hazards] == ["leading_zeros"]
+
+
+def test_json_has_its_absent_fields_and_its_deletes(spark, tmp_path):
+    write(tmp_path / "a.jsonl", '{"id": 1}\n{"id": 2, "_tombstone": true}\n')
+    types = {"qty": "INT", "id": "BIGINT"}
+
+    result = apply(spark, [tmp_path / "a.jsonl"], lambda df: df, types)
+    assert list(result.columns) == ["qty", "id", "_tombstone"]
+    assert list(result.origin.warnings) == [f"{tmp_path}/a.jsonl has no field qty, so the transform got NULL."]
+    assert sorted(result.rows.select("id", "_tombstone").collect()) == [(1, False), (2, True)]
+    with pytest.raises(InvalidRequest, match="dropped the column _tombstone"):
+        apply(spark, [tmp_path / "a.jsonl"], lambda df: df.select("id"), types)
+
+
+@pytest.mark.parametrize(
+    ("function", "message"),
+    [
+        (lambda df: {}["qty"], r"on /t@v1 at .*test_applying.py, line \d+: KeyError: 'qty'"),
+        (lambda df: df.select("typo"), "UNRESOLVED_COLUMN.*`typo`"),
+        (lambda df: df.sparkSession.table("no_towns"), "TABLE_OR_VIEW_NOT_FOUND"),
+        (lambda df: df.selectExpr("1 / id AS share"), "DIVIDE_BY_ZERO"),
+        (lambda df: None, "returned None"),
+        (lambda df: df.collect(), "returned list"),
+        (lambda df: df.select("id", "id"), "several columns named id"),
+    ],
+)
+def test_faults_are_the_functions(spark, function, message):
+    with pytest.raises(InvalidRequest, match=f"^The transform .*{message}.*Nothing was written"):
+        apply(spark, build_deliveries(spark, 1), function, name="/t@v1")
+
+
+@pytest.mark.parametrize(
+    ("function", "expected"),
+    [
+        (lambda df: df.dropDuplicates(["id"]), ["deduplicates"]),
+        (lambda df: df.groupBy("id").count(), ["deduplicates"]),
+        (lambda df: df.selectExpr("lag(id) OVER (PARTITION BY id ORDER BY id) AS previous"), ["window"]),
+        (lambda df: df.select(F.input_file_name().alias("file")), ["input_file_name"]),
+        (lambda df: df.join(df.sparkSession.range(3).selectExpr("id % 2 AS id").distinct(), "id"), []),
+    ],
+)
+def test_doubts_are_about_the_input_and_not_a_lookup(spark, function, expected):
+    result = apply(spark, build_deliveries(spark, 1), function, max_rows=10)
+    doubts = list_doubts(Transform("silver:clean"), explain_frame(result.call_again()))
+    assert re.findall("deduplicates|window|input_file_name", " ".join(doubts)) == expected
