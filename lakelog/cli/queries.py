@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import re
 from collections.abc import Iterator
 from contextlib import contextmanager
 from typing import Annotated
@@ -19,13 +20,17 @@ from lakelog.cli.console.context import (
     register_command,
 )
 from lakelog.cli.console.input import open_stdin, parse_key, parse_settings, require_choice
-from lakelog.errors import InvalidRequest, LakelogWarning, NotFound
+from lakelog.errors import InvalidRequest, LakelogError, LakelogWarning, NotFound
 from lakelog.model.hints import cli_hint
 from lakelog.model.point_in_time import is_snapshot_reference, parse_published_version, parse_version_or_time
 from lakelog.model.queries import classify_statement
 from lakelog.model.warning import redirect_warnings, warn
 
 commands = typer.Typer()
+# When rows are streamed, PySpark raises a Java error, with the query's own error among its causes.
+QUERY_ERROR_CAUSE = re.compile(
+    r"\bSpark(?:Arithmetic|ArrayIndexOutOfBounds|DateTime|IllegalArgument|NumberFormat|Runtime)Exception: (\[.+)"
+)
 At = Annotated[
     str | None,
     typer.Option(
@@ -59,7 +64,7 @@ def sql(
     A topic named orders has the views orders (live rows), orders_deleted (tombstones), orders_log (log records),
     orders_fresh (live rows including unmerged records) and orders_history (every value of each key). --at does not
     apply to orders_log, and cannot be used with the last two. Delta's DESCRIBE HISTORY, VERSION AS OF and
-    TIMESTAMP AS OF work on a topic.
+    TIMESTAMP AS OF work on a topic. orders_published is its published table.
     """
     _check_at(at)
     if query == "-":
@@ -181,6 +186,7 @@ def _translate_query_errors(engine: str) -> Iterator[None]:
         errors.ArithmeticException,
         errors.ArrayIndexOutOfBoundsException,
         errors.DateTimeException,
+        errors.IllegalArgumentException,
         errors.NumberFormatException,
         errors.SparkRuntimeException,
     )
@@ -189,6 +195,11 @@ def _translate_query_errors(engine: str) -> Iterator[None]:
     except query_errors as error:
         first_line = next(iter(str(error).strip().splitlines()), "")
         raise InvalidRequest(f"Invalid query: {first_line}", name="INVALID_QUERY") from error
+    except Exception as error:
+        cause = None if isinstance(error, LakelogError) else QUERY_ERROR_CAUSE.search(str(error))
+        if cause is None:
+            raise
+        raise InvalidRequest(f"Invalid query: {cause[1]}", name="INVALID_QUERY") from error
 
 
 def _check_at(at: str | None) -> None:

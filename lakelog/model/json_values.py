@@ -6,39 +6,48 @@ import contextlib
 import datetime
 import json
 import math
+from array import array
 from decimal import Context, Decimal, localcontext
 from typing import Any
+
+from lakelog.model.intervals import INTERVAL_TYPES, format_interval
 
 EPOCH = datetime.datetime(1970, 1, 1, tzinfo=datetime.timezone.utc)
 # Enough precision never to round a Spark DECIMAL, which has at most 38 digits.
 EXACT = Context(prec=40)
 
 
-def to_json_value(value: Any, data_type: Any) -> Any:
+def to_json_value(value: Any, data_type: Any, *, short_floats: bool = False) -> Any:
     """Convert a value for JSON. Timestamps become ISO 8601 in UTC, and bytes become text or ``{"hex": ...}``.
 
     Args:
         value: The Python value. A MAP may be a dict or a list of entries, and a timestamp may be epoch microseconds.
         data_type: Its Spark or Delta type.
+        short_floats: Give a FLOAT only the digits that it needs. Stored digests of keys depend on the long form.
     """
     if value is None:
         return None
     type_name = data_type.typeName()
+    convert = to_export_value if short_floats else to_json_value
     if type_name == "timestamp":
         return to_utc_datetime(value).isoformat().replace("+00:00", "Z")
+    if type_name in INTERVAL_TYPES:
+        return format_interval(value, data_type)
+    if short_floats and type_name == "float" and math.isfinite(value):
+        return _shorten_float(value)
     if type_name == "variant" and hasattr(value, "toPython"):
         # PySpark decodes decimals by multiplication, which the caller's decimal context could round.
         with localcontext(EXACT):
             return _convert_variant(value.toPython())
     if type_name == "struct":
-        return {field.name: to_json_value(value[index], field.dataType) for index, field in enumerate(data_type.fields)}
+        return {field.name: convert(value[index], field.dataType) for index, field in enumerate(data_type.fields)}
     if type_name == "array":
-        return [to_json_value(item, data_type.elementType) for item in value]
+        return [convert(item, data_type.elementType) for item in value]
     if type_name == "map":
         # Sort by key, because Spark and delta-rs return the entries in different orders.
         entries = value.items() if isinstance(value, dict) else value
         converted = {
-            _format_map_key(to_json_value(key, data_type.keyType)): to_json_value(item, data_type.valueType)
+            _format_map_key(convert(key, data_type.keyType)): convert(item, data_type.valueType)
             for key, item in entries
         }
         return dict(sorted(converted.items()))
@@ -51,6 +60,17 @@ def to_json_value(value: Any, data_type: Any) -> Any:
     if isinstance(value, float) and not math.isfinite(value):
         return _format_non_finite(value)
     return value if isinstance(value, (str, int, float)) else str(value)
+
+
+def to_export_value(value: Any, data_type: Any) -> Any:
+    """Convert a value for a table or an export: `to_json_value` with short floats."""
+    return to_json_value(value, data_type, short_floats=True)
+
+
+def _shorten_float(value: float) -> float:
+    """Return the number with the fewest digits that is the same FLOAT: 19.99 for 19.989999771118164."""
+    candidates = (float(f"{value:.{digits}g}") for digits in range(1, 10))
+    return next((short for short in candidates if array("f", [short])[0] == value), value)
 
 
 def _convert_variant(value: Any) -> Any:

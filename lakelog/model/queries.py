@@ -10,7 +10,8 @@ from lakelog.model.config import did_you_mean
 from lakelog.model.hints import command_hint
 from lakelog.model.sql_tokens import COMMENT, scan, tokenize
 
-QUERY_KEYWORDS = ("SELECT", "WITH", "VALUES", "FROM", "TABLE", "(")
+DUCKDB_KEYWORDS = ("SUMMARIZE", "PIVOT", "UNPIVOT")
+QUERY_KEYWORDS = ("SELECT", "WITH", "VALUES", "FROM", "TABLE", "(", *DUCKDB_KEYWORDS)
 # Keywords of statements that only return metadata.
 METADATA_KEYWORDS = ("SHOW", "DESCRIBE", "DESC")
 ALLOWED_KEYWORDS = (*QUERY_KEYWORDS, *METADATA_KEYWORDS, "EXPLAIN")
@@ -67,7 +68,7 @@ def get_first_keyword(text: str) -> str:
 def split_explain(text: str) -> tuple[str, str]:
     """Split an EXPLAIN statement into its mode and the statement to explain."""
     inner = strip_leading_comments(text[len("EXPLAIN") :])
-    mode = re.match(r"(EXTENDED|FORMATTED|CODEGEN|COST)\b", inner, re.IGNORECASE)
+    mode = re.match(r"(EXTENDED|FORMATTED|CODEGEN|COST|ANALYZE)\b", inner, re.IGNORECASE)
     return (mode[0], inner[mode.end() :]) if mode else ("", inner)
 
 

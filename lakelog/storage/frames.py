@@ -10,6 +10,7 @@ from typing import TYPE_CHECKING, Any
 
 from lakelog.model import limits
 from lakelog.model.comments import find_comments
+from lakelog.model.intervals import CALENDAR, YEAR_MONTH
 from lakelog.model.names import quote_identifier
 from lakelog.model.records import list_nested_types, parse_declared_type
 from lakelog.model.spark_functions import F
@@ -106,12 +107,14 @@ def prepare_for_collect(rows: DataFrame) -> DataFrame:
 
     - A TIMESTAMP becomes microseconds since 1970, because conversion to local time can overflow years 1 to 9999.
     - Over Spark Connect, which cannot return invalid UTF-8, invalid bytes become U+FFFD, much as in classic PySpark.
-    - A MAP becomes an array of entries if it contains either of these types, or if its keys contain arrays.
+    - An interval with months, which PySpark cannot collect, becomes a struct of its months, days and time.
+    - A MAP becomes an array of entries if it contains any of these types, or if its keys contain arrays.
     """
     fields = rows.schema.fields
     if not hasattr(rows, "sparkSession"):
         return rows
     type_names = {"timestamp", "string"} if is_connect_session(rows.sparkSession) else {"timestamp"}
+    type_names |= {YEAR_MONTH, CALENDAR}
     if not any(_needs_conversion(field.dataType, type_names) for field in fields):
         return rows
     # Column names may be duplicated.
@@ -142,6 +145,8 @@ def _convert_column(column: Column, data_type: Any, type_names: Set[str]) -> Col
         return column
     if name == "timestamp":
         return F.unix_micros(column)
+    if name in (YEAR_MONTH, CALENDAR):
+        return _split_interval(column, has_days=name == CALENDAR)
     if name == "string":
         return F.make_valid_utf8(column)
     if name == "array":
@@ -158,6 +163,17 @@ def _convert_column(column: Column, data_type: Any, type_names: Set[str]) -> Col
         _convert_column(column[field.name], field.dataType, type_names).alias(field.name) for field in data_type.fields
     ]
     return F.when(column.isNotNull(), F.struct(*fields))
+
+
+def _split_interval(interval: Column, *, has_days: bool) -> Column:
+    def extract(unit: str) -> Column:
+        return F.extract(F.lit(unit), interval) if has_days else F.lit(0)
+
+    months = extract("YEAR") * 12 + extract("MONTH") if has_days else interval.cast("interval month").cast("int")
+    time = F.make_dt_interval(F.lit(0), extract("HOUR"), extract("MINUTE"), extract("SECOND"))
+    return F.when(
+        interval.isNotNull(), F.struct(months.alias("months"), extract("DAY").alias("days"), time.alias("time"))
+    )
 
 
 def sum_columns(rows: DataFrame, **columns: Column) -> dict[str, int]:

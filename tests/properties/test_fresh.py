@@ -10,7 +10,7 @@ import pytest
 from lakelog import Lake
 from lakelog.latest import native_ranking
 from lakelog.model.records import as_datetime
-from tests.oracle import Model
+from tests.oracle import Model, Record
 from tests.properties import topics
 from tests.strategies import CODES, LAYOUTS, RULE_CASES, decode_record
 
@@ -128,3 +128,42 @@ def test_reads_equal_model_and_merge(lake, kind, shape, monkeypatch):
     assert collect(native.get_many(keys, first.version)).keys() == positions & list_winners(
         model, ends=first.to_offsets
     )
+
+
+def compute_period_ends(model):
+    """Map each history row's offset to its _valid_to in milliseconds, for one partition that is ordered by a time."""
+    records = model.log[0]
+    periods = [(offset, end) for (_, offset), end in compute_history(model).items()]
+    ends = {}
+    for index, (offset, end) in enumerate(periods):
+        row = records[offset]
+        start = row.value[0]
+        ends[offset] = None if end is None else records[end].value[0]
+        if end is not None and records[end].deletes and ends[offset] in (None, start):
+            following = [records[later] for later, _ in periods[index + 1 : index + 2]]
+            next_starts = [record.value[0] for record in following if record.key == row.key]
+            ends[offset] = max(start, min([records[end].timestamp, *next_starts]))
+    return ends
+
+
+@pytest.mark.long
+def test_deletes_among_times_in_any_order(lake):
+    rng = random.Random(0)
+    (kind,) = (case for case in RULE_CASES if case.name == "column")
+    kind = replace(kind, value="v TIMESTAMP, w STRING")
+    model = Model(kind.rule)
+    for _ in range(400):
+        deletes = rng.random() < 0.4
+        time = rng.choice([None, 1000, 3000, 5000] if deletes else [1000, 3000, 5000])
+        record = Record(b"%d" % rng.randrange(80), (time, None), rng.randrange(7000), tombstone=deletes)
+        model.append({0: [record]})
+    dated = [replace(record, value=(record.value[0] and as_datetime(record.value[0]), None)) for record in model.log[0]]
+    topic = topics.create_topic(lake, kind, partitions=1)
+    topic.append(topics.build_batch({0: dated}, kind))
+    expected = {
+        offset: end and {"v0": as_datetime(end), "v1": None} for offset, end in compute_period_ends(model).items()
+    }
+    for reader in (topic, Lake(lake.root).topic(topic.name)):
+        assert {
+            offset: row["_valid_to"] for (_, offset), row in collect(reader.history(fresh=True)).items()
+        } == expected

@@ -11,7 +11,7 @@ from typing import TYPE_CHECKING, Any
 
 from lakelog.cli.console import output, spreadsheet
 from lakelog.errors import InvalidRequest
-from lakelog.model.json_values import EPOCH, encode_bytes, to_json_value, to_utc_datetime
+from lakelog.model.json_values import EPOCH, encode_bytes, to_export_value, to_utc_datetime
 from lakelog.storage import frames
 
 if TYPE_CHECKING:
@@ -42,7 +42,7 @@ def print_frame(rows: DataFrame, form: str, *, limit: int | None = None, whole: 
     rows = frames.prepare_for_collect(rows)
     names = rows.schema.names
     if whole or form == "json":
-        objects = (dict(zip(names, map(to_json_value, row, types), strict=True)) for row in rows.toLocalIterator())
+        objects = (dict(zip(names, map(to_export_value, row, types), strict=True)) for row in rows.toLocalIterator())
         if whole:
             return output.print_json({"columns": names, "rows": list(objects)})
         for item in objects:
@@ -89,8 +89,10 @@ def _format_csv_field(value: Any, *, quote: bool = False) -> str:
 
 
 def to_display_value(value: Any, data_type: Any) -> Any:
-    """Convert a value for table or CSV output. Like `to_json_value`, except that decimals stay numbers."""
-    return Decimal(to_json_value(value, data_type)) if isinstance(value, Decimal) else to_json_value(value, data_type)
+    """Convert a value for table or CSV output. Like `to_export_value`, except that decimals stay numbers."""
+    return (
+        Decimal(to_export_value(value, data_type)) if isinstance(value, Decimal) else to_export_value(value, data_type)
+    )
 
 
 def _require_unique_names(data_type: Any) -> None:
@@ -119,7 +121,7 @@ def iter_records(rows: DataFrame, *, placed: bool = False) -> Iterator[dict[str,
         # A row written outside lakelog may have no timestamp.
         if row["timestamp"] is not None:
             since_epoch = to_utc_datetime(row["timestamp"]) - EPOCH
-        record = {name: to_json_value(row[name], types[name]) for name in ("key", "value")}
+        record = {name: to_export_value(row[name], types[name]) for name in ("key", "value")}
         record |= {
             "timestamp": None if since_epoch is None else since_epoch // datetime.timedelta(milliseconds=1),
             "partition": row["partition"],

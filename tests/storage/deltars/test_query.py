@@ -15,6 +15,7 @@ from lakelog.api.operations.queries.sql_time_travel import PinnedQuery
 from lakelog.storage.deltars.rows import Rows
 
 COPY = "COPY (SELECT 1 AS a) TO '{file}'"
+PIVOT = "PIVOT (SELECT 1 AS a, 2 AS b) ON a USING sum(b)"
 # Before DuckDB 2, a nested COPY is a syntax error.
 WITHIN = [f"WITH x AS ({COPY}) SELECT 1", f"EXPLAIN (ANALYZE) WITH x AS ({COPY}) SELECT 1"]
 WRITES = [
@@ -27,6 +28,10 @@ WRITES = [
     "EXPLAIN (ANALYZE) ATTACH '{file}'",
     "EXPLAIN (ANALYZE) WITH x AS (SELECT 1 AS a) INSERT INTO t SELECT * FROM x",
     *WITHIN,
+    f"EXPLAIN ANALYZE {COPY}",
+    f"{PIVOT}; {COPY}",
+    f"EXPLAIN (ANALYZE) COPY ({PIVOT}) TO '{{file}}'",
+    f"WITH x AS ({PIVOT}) INSERT INTO t FROM x",
     f"SELECT 1; {COPY}",
     f"EXPLAIN SELECT 1; {COPY}",
 ]
@@ -34,7 +39,7 @@ WRITES = [
 UNREADABLE = [
     f"EXPLAIN (/* so */ ANALYZE) {COPY}",
     f"EXPLAIN (FORMAT 'json', ANALYZE) {COPY}",
-    f"EXPLAIN ANALYZE {COPY}",
+    f"WITH x AS ({COPY}) {PIVOT}",
     f"SELECT * FROM query('{COPY.replace(chr(39), chr(39) * 2)}')",
 ]
 QUERIES = [
@@ -46,6 +51,11 @@ QUERIES = [
     "/* first */ SELECT 1;",
     "WITH x AS (SELECT 'COPY' AS copy) FROM x",
     "VALUES (1)",
+    "SUMMARIZE SELECT 1",
+    "EXPLAIN ANALYZE SELECT 1",
+    f"{PIVOT}; -- done",
+    f"WITH x AS ({PIVOT}) SELECT ';' FROM x",
+    "UNPIVOT (SELECT 1 AS a) ON a",
     "FROM range(3)",
     "SHOW TABLES",
     "DESCRIBE SELECT 1 AS a",

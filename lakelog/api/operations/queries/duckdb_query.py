@@ -8,13 +8,20 @@ from collections.abc import Callable, Iterator, Sequence, Set
 from concurrent.futures import ThreadPoolExecutor, wait
 from typing import TYPE_CHECKING, Any
 
-from lakelog.api.operations.queries.sql_time_travel import PinnedQuery
+from lakelog.api.operations.queries.sql_time_travel import PUBLISHED, PinnedQuery, read_published_rows
 from lakelog.api.topic import Topic
 from lakelog.errors import Damaged, InvalidConfig, InvalidRequest, NotFound, NotReady, TopicNotFound
 from lakelog.latest import views
 from lakelog.model.delta_types import build_struct
 from lakelog.model.point_in_time import At
-from lakelog.model.queries import METADATA_KEYWORDS, build_not_a_query_error, classify_statement, strip_leading_comments
+from lakelog.model.queries import (
+    METADATA_KEYWORDS,
+    build_not_a_query_error,
+    classify_statement,
+    strip_leading_comments,
+    strip_trailing_semicolons,
+)
+from lakelog.model.sql_tokens import STRING, tokenize
 from lakelog.model.waiting import wait_in_steps
 from lakelog.storage.deltars.rows import Rows, from_arrow_type, sort_table
 from lakelog.storage.duckdb_session import connect_duckdb
@@ -29,30 +36,44 @@ TEXT_TYPE_PATTERN = re.compile(rf"\b(?:{'|'.join(TEXT_TYPES)})\b")
 NESTED = ("list", "array", "map", "struct", "tuple", "union")
 OFFSET = re.compile(r"(?i)(?<![\"'\w])offset(?![\"'\w])")
 # The option list of DuckDB's EXPLAIN.
-EXPLAIN_OPTIONS = re.compile(r"\(\s*(?:ANALYZE|FORMAT)\b[\w\s,]*\)", re.IGNORECASE)
+EXPLAIN_OPTIONS = re.compile(r"\(\s*(?:ANALYZE|FORMAT)\b[\w\s,]*\)|ANALYZE\b", re.IGNORECASE)
+# The start of a common table expression that writes, in tokens that are separated by spaces.
+WRITING_DEFINITION = re.compile(
+    r"\b(?:AS|MATERIALIZED) \( (?:WITH .*\) )?(?:COPY|INSERT|UPDATE|DELETE|MERGE|TRUNCATE) "
+)
 
 
-def query_topics(topics: Sequence[str], opened: Callable[[str], Topic], query: PinnedQuery, at: At) -> Rows:
+def query_topics(
+    topics: Sequence[str], opened: Callable[[str], Topic], query: PinnedQuery, at: At, time_zone: str = "UTC"
+) -> Rows:
     """Run a read-only query against the topics' views.
 
     SHOW and DESCRIBE see the views of all topics and read no rows. They skip unreadable views they do not name. See
     `Lake.sql` for the other arguments and the errors.
     """
     return views.retry_with_computed_views(
-        lambda computed_views: _register_and_query(topics, opened, query, at, computed_views)
+        lambda computed_views: _register_and_query(connect_duckdb(time_zone), topics, opened, query, at, computed_views)
     )
 
 
 def _register_and_query(
-    topics: Sequence[str], open_topic: Callable[[str], Topic], pinned: PinnedQuery, at: At, computed_views: Set[str]
+    db: duckdb.DuckDBPyConnection,
+    topics: Sequence[str],
+    open_topic: Callable[[str], Topic],
+    pinned: PinnedQuery,
+    at: At,
+    computed_views: Set[str],
 ) -> Rows:
     """Register the referenced views and run the query. ``computed_views`` are referenced by computed names."""
-    db = connect_duckdb()
     query = pinned.text
-    for name, read in pinned.reads.items():
-        (rows,) = open_topic(read.name.topic).read_views([read.name.view], read.at).values()
-        db.register(name, rows.toArrow())
     _, keyword = classify_statement(query)
+    for name, read in pinned.reads.items():
+        topic = open_topic(read.name.topic)
+        if read.name.kind == PUBLISHED:
+            rows = read_published_rows(topic.log, read.at)
+        else:
+            (rows,) = topic.read_views([read.name.view], read.at).values()
+        db.register(name, (rows.limit(0) if keyword in METADATA_KEYWORDS else rows).toArrow())
     internal_views = _list_internal_views(db) if keyword in METADATA_KEYWORDS else frozenset()
     existing: list[str] = []
     any_registered = bool(pinned.reads)
@@ -152,8 +173,8 @@ def to_rows(result: pyarrow.Table) -> Rows:
 def _validate_read_only(db: duckdb.DuckDBPyConnection, query: str) -> str:
     """Check with DuckDB's parser that a statement is read-only, and return the text to execute.
 
-    The statement inside an EXPLAIN is checked too, because EXPLAIN (ANALYZE) runs it. DuckDB allows a writing
-    common table expression only at the top level, so planning the query as a subquery detects one.
+    The statement inside an EXPLAIN is checked too, because EXPLAIN (ANALYZE) runs it. A PIVOT that does not list its
+    values is not a SELECT to DuckDB, and cannot be planned without running it, so only its syntax is checked.
     """
     import duckdb
 
@@ -165,20 +186,40 @@ def _validate_read_only(db: duckdb.DuckDBPyConnection, query: str) -> str:
             explain_options = match[0]
             text = text[match.end() :]
     statements = duckdb.extract_statements(text)
-    if len(statements) != 1:
-        raise build_not_a_query_error(
-            "The SQL text is empty" if not statements else "The SQL text contains more than one statement"
-        )
-    if statements[0].type != duckdb.StatementType.SELECT:
+    if not statements:
+        raise build_not_a_query_error("The SQL text is empty")
+    words = [token.word for token in tokenize(text, "duckdb") if token.kind != STRING]
+    is_select = len(statements) == 1 and statements[0].type == duckdb.StatementType.SELECT
+    if is_select:
+        _require_reading_definitions(db, text)
+    elif ";" in " ".join(words).rstrip("; ").split():
+        raise build_not_a_query_error("The SQL text contains more than one statement")
+    elif "PIVOT" not in words or not _is_subquery(text) or WRITING_DEFINITION.search(" ".join(words)):
         raise build_not_a_query_error("The statement is not a query")
+    # Return exactly the validated text, so that a statement cannot hide in a comment that DuckDB parses differently.
+    return f"EXPLAIN {explain_options} {text}" if keyword == "EXPLAIN" else text
+
+
+def _is_subquery(text: str) -> bool:
+    import duckdb
+
+    try:
+        duckdb.extract_statements(f"SELECT * FROM (\n{strip_trailing_semicolons(text, 'duckdb')}\n)")
+    except duckdb.ParserException:
+        return False
+    return True
+
+
+def _require_reading_definitions(db: duckdb.DuckDBPyConnection, text: str) -> None:
+    """Plan a query as a subquery, where DuckDB allows no common table expression that writes."""
+    import duckdb
+
     try:
         db.execute("EXPLAIN SELECT 1 FROM query(?)", [text])
     except duckdb.BinderException as error:
         if "must be at the top level" in str(error):
             raise build_not_a_query_error("The WITH clause modifies data") from error
         raise
-    # Return exactly the validated text, so that a statement cannot hide in a comment that DuckDB parses differently.
-    return f"EXPLAIN {explain_options} {text}" if keyword == "EXPLAIN" else text
 
 
 def _execute_interruptibly(db: duckdb.DuckDBPyConnection, query: str) -> pyarrow.Table:

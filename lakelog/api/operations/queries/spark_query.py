@@ -11,6 +11,7 @@ from typing import TYPE_CHECKING
 
 from lakelog.errors import InvalidRequest
 from lakelog.model.queries import (
+    DUCKDB_KEYWORDS,
     METADATA_KEYWORDS,
     build_not_a_query_error,
     classify_statement,
@@ -18,6 +19,7 @@ from lakelog.model.queries import (
     strip_trailing_semicolons,
 )
 from lakelog.model.sql_tokens import scan
+from lakelog.model.text import choose_hint
 
 if TYPE_CHECKING:
     from pyspark.sql import SparkSession
@@ -33,8 +35,12 @@ def validate_query(spark: SparkSession, text: str) -> str:
     text, keyword = classify_statement(text)
     if keyword in METADATA_KEYWORDS:
         return text
+    if keyword in DUCKDB_KEYWORDS:
+        raise _build_dialect_error(keyword)
     if keyword == "EXPLAIN":
         mode, inner = split_explain(text)
+        if mode.upper() == "ANALYZE":
+            raise _build_dialect_error("EXPLAIN ANALYZE")
         return f"EXPLAIN {mode} {validate_query(spark, inner)}"
     trimmed = strip_trailing_semicolons(text, "spark")
     for candidate in dict.fromkeys((text, trimmed)):
@@ -46,6 +52,11 @@ def validate_query(spark: SparkSession, text: str) -> str:
     if any(_is_query(spark, text[: token.start]) for token in scan(text) if token.text == ";"):
         raise build_not_a_query_error("The SQL text contains more than one statement")
     raise InvalidRequest(f"Invalid query: {error}", name="INVALID_QUERY")
+
+
+def _build_dialect_error(start: str) -> InvalidRequest:
+    option = choose_hint("engine='duckdb'", "--engine duckdb")
+    return build_not_a_query_error(f"A query cannot start with {start} in Spark", f" It can with {option}.")
 
 
 def _is_query(spark: SparkSession, text: str) -> bool:

@@ -11,6 +11,7 @@ from typing import TYPE_CHECKING, cast
 from lakelog.api.binding.context import TopicContext
 from lakelog.api.binding.lake_context import LakeContext
 from lakelog.api.binding.read_state import read_fresh_state, read_history_state
+from lakelog.api.operations.queries import sql_metadata
 from lakelog.api.operations.queries.duckdb_query import query_topics, to_rows
 from lakelog.api.operations.queries.spark_query import validate_query
 from lakelog.api.operations.queries.sql_history import parse_history_request, tabulate_versions
@@ -44,7 +45,7 @@ def run_query(context: LakeContext, query: str, *, at: At, engine: str) -> DataF
                 "DataFrame", to_rows(tabulate_versions(open_topic(request.topic).versions(limit=request.limit)))
             )
         pinned = pin_query(context, query, at, engine)
-        return cast("DataFrame", query_topics(context.list_topics(), open_topic, pinned, at))
+        return cast("DataFrame", query_topics(context.list_topics(), open_topic, pinned, at, context.time_zone))
     if engine != "spark":
         raise InvalidRequest(f"engine={engine!r}: must be one of spark, duckdb.")
     if context.session is None:
@@ -53,8 +54,12 @@ def run_query(context: LakeContext, query: str, *, at: At, engine: str) -> DataF
     if request := parse_history_request(context, query, engine):
         versions = context.open_topic(request.topic).versions(limit=request.limit)
         return context.spark.createDataFrame(tabulate_versions(versions))
+    if (listing := sql_metadata.list_tables(context, query)) is not None:
+        return listing
+    if view := sql_metadata.parse_columns_request(context, query):
+        return run_query(context, f"DESCRIBE `{view}`", at=at, engine=engine).select("col_name")
     with own_session.run_operation(context.session):
-        pinned = pin_query(context, query, at, engine)
+        pinned = pin_query(context, sql_metadata.name_stored_tables(context, query), at, engine)
         pinned = pinned._replace(text=validate_query(get_user_session(context.spark), pinned.text))
         return views.retry_with_computed_views(partial(_query_spark, context, pinned, at))
 

@@ -16,14 +16,17 @@ from lakelog.api.binding.lake_context import LakeContext
 from lakelog.errors import InvalidRequest, LakelogError, NotFound
 from lakelog.latest import derived_views, views
 from lakelog.metadata.retained_versions import find_retained_version, read_retained
-from lakelog.model.names import TableRef
+from lakelog.model.names import TableRef, quote_identifier
 from lakelog.model.point_in_time import (
     At,
+    is_snapshot_reference,
     parse_published_version,
     parse_version_or_time,
     parse_written_time,
     versions_hint,
 )
+from lakelog.model.queries import get_first_keyword, strip_leading_comments
+from lakelog.model.sql_tokens import blank_comments
 from lakelog.model.table_references import TableReference, find_references, is_defined_by_query, replace_references
 from lakelog.model.text import choose_hint
 from lakelog.model.topic_log import TopicLog
@@ -31,7 +34,10 @@ from lakelog.model.warning import warn
 from lakelog.publishing import target
 from lakelog.snapshots import time_checks, time_travel
 from lakelog.snapshots.states import add_publishes, find_state, read_states
-from lakelog.storage import tables
+from lakelog.storage import table_properties, tables
+from lakelog.storage.deltars.rows import Rows, sort_batches
+from lakelog.storage.deltars.table import Table
+from lakelog.storage.reader import read_properties_without_spark
 
 if TYPE_CHECKING:
     from collections.abc import Sequence
@@ -78,6 +84,8 @@ class NameResolver:
         view = self._views.get(name[-1].lower())
         if view is not None and len(name) == 1:
             return view
+        if len(name) == 1 and (published := self.resolve_published(name[0])):
+            return published
         if self._engine != "spark":
             return None
         table = self._qualify(_to_table(name))
@@ -86,6 +94,35 @@ class NameResolver:
             if target.is_same(table, self._qualify(stored)) and not self._is_taken(view, stored):
                 return view
         return next((owner for owner, other in self._tables.items() if target.is_same(table, other)), None)
+
+    def resolve_published(self, name: str) -> TopicName | None:
+        """Resolve ``orders_published`` to the topic's published table, wherever that is, unless the name is taken."""
+        name = name.lower()
+        topic, _, suffix = name.rpartition("_")
+        if suffix != PUBLISHED or name in self._views or topic not in self._context.list_topics():
+            return None
+        if self._engine == "spark" and self._context.spark.catalog.tableExists(quote_identifier(name)):
+            return None
+        return TopicName(topic, PUBLISHED, name) if self.find_published_table(topic) else None
+
+    def find_published_table(self, topic: str) -> TableRef | None:
+        """Return a topic's published table if it exists and the engine can reach it."""
+        table = target.locate(self._context.open_topic(topic).log)
+        if table is None:
+            return None
+        if self._engine == "spark":
+            return None if table_properties.read(self._context.spark, table) is None else table
+        return None if table.path is None or read_properties_without_spark(table) is None else table
+
+    def list_names(self) -> list[TopicName]:
+        """List the views and published tables that a query can name without a schema."""
+        names = list(self._views.values())
+        for topic in self._context.list_topics():
+            # A damaged topic must not hide the others.
+            with contextlib.suppress(LakelogError):
+                if published := self.resolve_published(f"{topic}_{PUBLISHED}"):
+                    names.append(published)
+        return names
 
     def _is_taken(self, view: TopicName, stored: TableRef) -> bool:
         if view.view in views.list_derived_view_names(view.topic):
@@ -151,6 +188,10 @@ def pin_query(context: LakeContext, query: str, at: At, engine: str) -> PinnedQu
             # Delta handles the clause of a table.
             if name is not None and name.kind == VIEW:
                 reads[reference] = PastRead(name, reference.parse_point())
+            elif name is not None and name.view:
+                # As in a catalog, a number after orders_published is a version of that table.
+                point = reference.parse_point()
+                reads[reference] = PastRead(name, f"{PUBLISHED}:{point}" if point.isdecimal() else point)
         elif is_log or (name is None and engine == "spark" and _may_be_stored(context, query, reference)):
             current.append(".".join(reference.name))
         elif name is not None and (name.kind != VIEW or len(reference.name) > 1):
@@ -160,12 +201,19 @@ def pin_query(context: LakeContext, query: str, at: At, engine: str) -> PinnedQu
             f"{choose_hint('at', '--at')} does not apply to {', '.join(dict.fromkeys(current))}: the query reads the"
             " current rows. Only a topic's live rows, deleted rows, latest table and published table go back in time."
         )
-    if not reads:
-        return PinnedQuery(query, {}, query)
     names = {read: f"_lakelog_past_{index}" for index, read in enumerate(dict.fromkeys(reads.values()))}
     text = replace_references(query, engine, {reference: names[read] for reference, read in reads.items()})
-    others = " ".join(reference.name[-1] for reference in find_references(text, engine))
-    return PinnedQuery(text, {name: read for read, name in names.items()}, others)
+    others = " ".join(reference.name[-1] for reference in find_references(text, engine)) if reads else query
+    published = _list_published_reads(resolver, others, at if is_past else None, engine)
+    return PinnedQuery(text, published | {name: read for read, name in names.items()}, others)
+
+
+def _list_published_reads(resolver: NameResolver, text: str, at: At, engine: str) -> dict[str, PastRead]:
+    """Define each name like ``orders_published`` in the text. DuckDB's SHOW needs those of all topics."""
+    if engine == "duckdb" and get_first_keyword(strip_leading_comments(text)) == "SHOW":
+        return {name.view: PastRead(name, None) for name in resolver.list_names() if name.kind == PUBLISHED}
+    words = set(re.findall(r"(?<![\w.])\w+", blank_comments(text, engine)))
+    return {name.view: PastRead(name, at) for name in map(resolver.resolve_published, words) if name}
 
 
 def _may_be_stored(context: LakeContext, query: str, reference: TableReference) -> bool:
@@ -188,6 +236,8 @@ def define_past_table(log: TopicLog, read: PastRead) -> str:
         return tables.build_version_query(log.silver, place.version)
     table = target.locate(log)
     assert table is not None
+    if read.at is None:
+        return f"TABLE {table.sql()}"
     version = _find_published_version(log, table, read.at)
     try:
         tables.read(log.spark, table, version)
@@ -197,14 +247,27 @@ def define_past_table(log: TopicLog, read: PastRead) -> str:
     return tables.build_version_query(table, version)
 
 
+def read_published_rows(log: TopicLog, at: At) -> Rows:
+    """Read the published table through delta-rs, optionally as of a point."""
+    ref = target.locate(log)
+    assert ref is not None
+    table = Table(ref, None if at is None else _find_published_version(log, ref, at))
+    return Rows(
+        table.schema, lambda order_by, limit: sort_batches(table.query_batches("SELECT * FROM t"), order_by, limit)
+    )
+
+
 def _find_published_version(log: TopicLog, table: TableRef, at: At) -> int:
     """Return the version that readers saw at a time, or the one that published a version or snapshot."""
     if (published := parse_published_version(at)) is not None:
         return published
     if parse_written_time(at) is not None and isinstance(when := parse_version_or_time(at), datetime.datetime):
         time_checks.warn_about_zone(log.spark, at)
-        return tables.find_version_at(log.spark, table, when)
-    version = time_travel.resolve(log, at).version
+        return tables.find_version_at(log.spark, table, when) if log.spark else Table(table).find_version_at(when)
+    if log.spark or is_snapshot_reference(at):
+        version = time_travel.resolve(log, at).version
+    else:
+        version = time_travel.resolve_version(log, at)
     assert version is not None
     states = read_states(log, since=version)
     add_publishes(log, states)
