@@ -16,6 +16,8 @@ from lakelog.api.binding.lake_context import LakeContext
 from lakelog.api.operations import adoption
 from lakelog.api.operations.queries import sql
 from lakelog.api.operations.recovery import lake_snapshots
+from lakelog.api.operations.repair.lake import repair_by_name
+from lakelog.api.operations.repair.plan import RepairPlan
 from lakelog.api.operations.topics import copying, lake_settings, lifecycle
 from lakelog.errors import InvalidRequest
 from lakelog.model.arguments import validate_settings
@@ -23,7 +25,7 @@ from lakelog.model.display import render_html_table
 from lakelog.model.names import check_root, get_scheme, resolve_root
 from lakelog.model.ordering import add_order_by
 from lakelog.model.point_in_time import At
-from lakelog.model.results import Adopted, Restored, ResultList, Snapshot, TopicDeleted, Upgraded
+from lakelog.model.results import Adopted, Repaired, Restored, ResultList, Snapshot, TopicDeleted, Upgraded
 from lakelog.model.snapshot_id import Keep
 from lakelog.recovery.restore.plan import TRUNCATE
 from lakelog.snapshots import time_travel
@@ -487,6 +489,22 @@ class BaseLake:
         """
         self._context.require_session("configure")
         lake_settings.configure_lake(self._context, settings)
+
+    @operation
+    def repair(self, name: str, *, dry_run: bool = False, confirm: bool = False, rewind: bool = False) -> Repaired:
+        """Do what `Topic.repair` does, even if the topic's log or the lake's list of topics is lost.
+
+        Args:
+            name: The topic's name.
+            dry_run: Only report what would happen.
+            confirm: Accept the losses that a repair without it lists.
+            rewind: If the log is older than the other tables, drop their later changes instead of keeping them.
+
+        Returns:
+            The ``problems`` that were found, and what was ``done`` about them.
+        """
+        self._context.require_session("repair")
+        return repair_by_name(self._context, RepairPlan(name, dry_run=dry_run, confirm=confirm, rewind=rewind))
 
     @operation
     def upgrade(self) -> Upgraded:

@@ -33,6 +33,8 @@ from lakelog.api.operations import (
 from lakelog.api.operations.appending import append, bulk_load, sync
 from lakelog.api.operations.compaction import cleaning, explain, truncation
 from lakelog.api.operations.recovery import integrity, republishing, restore, reverted_inputs
+from lakelog.api.operations.repair.plan import RepairPlan
+from lakelog.api.operations.repair.stages import repair_topic
 from lakelog.api.operations.topics import configuration
 from lakelog.compaction.roll import roll
 from lakelog.errors import InvalidRequest, build_needs_spark_error
@@ -862,7 +864,7 @@ class Topic(Discoverable):
 
     @operation
     def require_whole(self) -> None:
-        """Raise `Damaged` if either table is inconsistent or has lost a data file. Reads through delta-rs."""
+        """Raise `Damaged` if the topic's tables disagree or have lost a file. Needs no Spark session."""
         self._native.require_whole()
 
     @operation
@@ -1688,8 +1690,10 @@ class Topic(Discoverable):
         return integrity.verify_topic(self._context, sample=sample)
 
     @_spark_operation
-    def repair(self, *, dry_run: bool = False) -> Repaired:
-        """Repair a topic whose tables were changed outside lakelog. A healthy topic is left unchanged.
+    def repair(self, *, dry_run: bool = False, confirm: bool = False, rewind: bool = False) -> Repaired:
+        """Repair a topic whose tables have lost files or were changed outside lakelog. A healthy topic is unchanged.
+
+        What one table has lost is derived from the others. If the topic cannot be opened, use `Lake.repair`.
 
         If the log was changed (by RESTORE or DELETE), a new epoch starts at its actual end, so that reused offsets can
         be detected, and the latest table is rebuilt. If only the latest table is wrong, it is rebuilt. A truncated log
@@ -1698,17 +1702,20 @@ class Topic(Discoverable):
 
         Args:
             dry_run: Only report what would happen.
+            confirm: Accept the losses that a repair without it lists, such as a part of the history.
+            rewind: If the log is older than the other tables, drop their later changes instead of keeping them.
 
         Returns:
             The ``problems`` that were found, and what was ``done`` about them.
 
         Raises:
-            Damaged: The log contains records from another writer, or a table file is missing or corrupt.
+            Damaged: The log contains records from another writer, or the repair has ``losses`` and needs ``confirm``.
             LogIncomplete: Neither the log nor a snapshot can reproduce the latest table.
 
-        Cost: that of `verify`, then one commit to the log and a rebuild, or a restore and a merge.
+        Cost: that of `verify`, then one commit to the log and a rebuild, or a restore and a merge. A log that has
+        lost records is written again.
         """
-        return integrity.repair_topic(self._context, dry_run=dry_run)
+        return repair_topic(self._context, RepairPlan(self.name, dry_run=dry_run, confirm=confirm, rewind=rewind))
 
     # ---- data quality ----
 

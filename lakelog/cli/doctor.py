@@ -220,7 +220,7 @@ def check_lake(settings: Settings) -> Iterator[Check]:
         return
     folder = settings.get_local_directory()
     if folder is None:
-        yield Check("root", "ok", f"{root} (not opened; check it with {cli_hint('topic list')})")
+        yield Check("root", "skip", f"{root} (not opened; check it with {cli_hint('topic list')})")
         if stores.is_object_store(root) and not has_launcher():
             yield check_native_access(settings)
         return
@@ -296,24 +296,37 @@ def check_native_access(settings: Settings) -> Check:
 
 
 def check_topics(settings: Settings) -> Iterator[Check]:
-    """Check that each topic's tables open and have all their files. Skipped if they cannot be read without Spark."""
-    if lake_root.explain_spark_required(settings):
+    """Check that the lake's tables open and have all their files. Skipped if they cannot be read without Spark."""
+    from lakelog.publishing.state import read_state as read_published_state
+    from lakelog.publishing.target import locate as locate_published
+    from lakelog.recovery.repair import damage
+
+    if reason := lake_root.explain_spark_required(settings):
+        yield Check("topics", "skip", f"not checked: {reason}", f"Run {cli_hint('verify', all=True)}.")
         return
     try:
         opened = settings.open_native()
+        damage.require_undamaged(damage.find_damage(None, opened.root, None).values())
         names = opened.topics()
     except LakelogError as error:
         yield _to_failed_check("topics", error)
         return
-    failures = []
+    findings = []
     for name in names:
         try:
             with hints_for_topic(name):
-                opened.topic(name).require_whole()
+                damage.require_undamaged(damage.find_damage(None, opened.root, name).values())
+                topic = opened.topic(name)
+                topic.require_whole()
+                if (published := locate_published(topic.log)) is not None:
+                    read_published_state(topic.log, published)
         except LakelogError as error:
-            if error.name != UNSUPPORTED_FEATURE:
-                failures.append(_to_failed_check(f"topic {name}", error))
-    yield from failures or [Check("topics", "ok", format_count(len(names), "topic"))]
+            if error.name in (UNSUPPORTED_FEATURE, "NEEDS_SPARK"):
+                reason = "not fully checked: one of its tables needs Spark"
+                findings.append(Check(f"topic {name}", "skip", reason, f"Run {cli_hint('verify', name)}."))
+            else:
+                findings.append(_to_failed_check(f"topic {name}", error))
+    yield from findings or [Check("topics", "ok", format_count(len(names), "topic"))]
 
 
 def check_disk(root: Path) -> Check:
@@ -334,7 +347,7 @@ def check_class_archive() -> Check:
             class_archive.exclude_bundled_jars(prerequisites.list_cached_jars(prerequisites.get_delta_jar_dir()))
         )
     except NotReady:
-        return Check("class archive", "ok", "unknown until pyspark and delta-spark are installed")
+        return Check("class archive", "skip", "unknown until pyspark and delta-spark are installed")
     if archive is None:
         return Check("class archive", "ok", f"disabled ({class_archive.ENABLE_VARIABLE}), or Java is not installed")
     if archive.exists:

@@ -11,7 +11,7 @@ import typer
 from lakelog.cli.console import output, reports
 from lakelog.cli.console.context import CommandContext, Engine, TopicsOrAll, register_command
 from lakelog.cli.console.status import TopicFailure, describe_state, print_status, read_each_topic
-from lakelog.cli.console.topic_list import All, Topics, run_on_topics
+from lakelog.cli.console.topic_list import All, Topics, require_names_or_all, run_on_names, run_on_topics
 from lakelog.errors import InvalidRequest
 from lakelog.job.commands.flags import CheckFlags, VerifyFlags
 from lakelog.model.hints import cli_hint
@@ -150,15 +150,22 @@ def verify(
 ) -> None:
     """Check a topic's integrity by recomputing it from the log.
 
-    Detects commits made outside lakelog, invalid offsets and incorrect rows in the latest table.
+    Detects lost files, commits made outside lakelog, invalid offsets, and incorrect latest or published rows.
     """
-    run_on_topics(
+    from lakelog.cli.console import root
+
+    require_names_or_all(topic, all)
+    first = topic[:1] if topic else ()
+    # The usual checks would reject a lake that has lost a log, or its list of topics.
+    is_repairable = flags.repair and root.has_topic_tables(call.settings(), first)
+    lake = call.start_spark(call.settings(), writing=False) if is_repairable else call.lake(first)
+    run_on_names(
         call,
-        topic,
-        all,
-        flags.verify,
+        lake,
+        topic or flags.list_topics(lake),
+        lambda name: flags.verify(lake, name),
         output.print_repaired if flags.repair else output.print_verified,
+        all=all,
         activity="verifying and repairing" if flags.repair and not flags.dry_run else "verifying",
         json_key=flags.json_key,
-        writing=False,
     )

@@ -86,7 +86,7 @@ def finish(log: TopicLog, end: LogEnd, intent: Intent, *, now: int) -> None:
     _erase_from_published(log, target, intent)
     _erase_from_other_tables(log, target, intent)
     purge(log)
-    state.complete_intent(log, intent, now=now)
+    state.complete_intent(log, intent, now=now, erasures=len({erasure.id for erasure in erasures}))
 
 
 def _erase_from_snapshots(log: TopicLog, target: KeyDigests, intent: Intent) -> None:

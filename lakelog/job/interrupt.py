@@ -16,7 +16,13 @@ from typing import TYPE_CHECKING
 from lakelog.errors import LakelogError
 from lakelog.model.hints import cli_hint
 from lakelog.storage.errors import translate_python_mismatch
-from lakelog.storage.local_spark.crashes import translate_crash, translate_full_disk
+from lakelog.storage.local_spark.crashes import (
+    describe_root_cause,
+    translate_crash,
+    translate_denied_file,
+    translate_full_disk,
+)
+from lakelog.storage.outages import translate_outage
 from lakelog.storage.session_state import get_user_session
 
 if TYPE_CHECKING:
@@ -48,9 +54,22 @@ def to_lakelog_error(error: BaseException) -> LakelogError:
         return error
     # A panic in delta-rs is not an Exception, and its class cannot be imported.
     if isinstance(error, Exception) or type(error).__name__ == "PanicException":
-        known = translate_crash(error) or translate_full_disk(error) or translate_python_mismatch(error)
-        return known or LakelogError(f"{type(error).__name__}: {' '.join(str(error).split())[:500]}", name="UNEXPECTED")
+        return translate_environment(error) or LakelogError(
+            f"{type(error).__name__}: {' '.join(str(error).split())[:500]}{describe_root_cause(error)}",
+            name="UNEXPECTED",
+        )
     return Interrupted(signal.SIGINT)
+
+
+def translate_environment(error: BaseException) -> LakelogError | None:
+    """Return the error for a failure of the JVM, a disk or a store, or None for what may be a bug."""
+    return (
+        translate_crash(error)
+        or translate_full_disk(error)
+        or translate_denied_file(error)
+        or translate_python_mismatch(error)
+        or translate_outage("A request to a store failed", error)
+    )
 
 
 class _Stop(BaseException):

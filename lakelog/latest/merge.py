@@ -284,6 +284,15 @@ def require_same_log(log: TopicLog, state: Progress, end: LogEnd) -> None:
             expected=state.next[index],
             actual=diverged_at,
         )
+    # A revert labels the latest table with its epoch before it changes the log.
+    if state.log_epoch > end.epoch and end.intent is None:
+        raise Damaged(
+            f"{log.name}: the latest table is from epoch {state.log_epoch}, but the log is in epoch {end.epoch}, so it"
+            " lacks a revert or a restore.",
+            fix=format_new_epoch_advice(),
+            expected=state.log_epoch,
+            actual=end.epoch,
+        )
 
 
 def find_diverged_partitions(state: Progress, end: LogEnd) -> dict[int, int]:

@@ -137,8 +137,11 @@ def open_intent(log: TopicLog, end: LogEnd, operation: str, arguments: Mapping[s
     return intent if change_state(log, end, states, "intent", now=now) else None
 
 
-def complete_intent(log: TopicLog, intent: Intent, *, now: int, known: LogEnd | None = None) -> None:
-    """Mark a pending operation as complete, unless another writer already has. ``known`` is a cached log end."""
+def complete_intent(log: TopicLog, intent: Intent, *, now: int, known: LogEnd | None = None, **changes: Any) -> None:
+    """Mark a pending operation as complete, unless another writer already has.
+
+    ``known`` is a cached log end, and ``changes`` are new attributes of each partition's state.
+    """
     attempts = Attempts(
         log.name, f"{intent.operation} finished, but could not be marked complete", "The next write will complete it."
     )
@@ -146,6 +149,6 @@ def complete_intent(log: TopicLog, intent: Intent, *, now: int, known: LogEnd | 
         end = read_log_end(log, known=known)
         if end.intent is None or end.intent.id != intent.id:
             return
-        states = {index: tail.state.next(uuid.uuid4().hex, intent=None) for index, tail in end.tails.items()}
+        states = {index: tail.state.next(uuid.uuid4().hex, intent=None, **changes) for index, tail in end.tails.items()}
         if change_state(log, end, states, "done", now=now):
             return

@@ -23,6 +23,7 @@ from lakelog.storage import commit_file, history, tables
 from lakelog.storage.deltars.table import Table
 from lakelog.storage.file_reader import create_reader
 from lakelog.storage.local_tables import GLOB_CHARACTERS, try_read
+from lakelog.storage.salvage.mending import Loss
 from lakelog.storage.statement import small_statement
 
 if TYPE_CHECKING:
@@ -86,7 +87,7 @@ def _parse_effect(commit: Any) -> Effect | None:
     """Return the effect if the row of the history shows it."""
     if preserves_data(commit):
         return Effect()
-    if commit["version"] == 0:
+    if commit["version"] == 0 or Loss.parse(commit):
         return Effect(changes_rows=True)
     operation = commit["operation"]
     parameters = commit["operationParameters"] or {}

@@ -18,6 +18,7 @@ from typing import TYPE_CHECKING, Any
 from lakelog.errors import Damaged
 from lakelog.model.hints import repair_hint, verify_hint
 from lakelog.storage.commits import get_commit_tag
+from lakelog.storage.salvage.mending import Loss
 
 if TYPE_CHECKING:
     from pyspark.sql import Row
@@ -304,6 +305,8 @@ def _reject_external_changes(
     """Raise `Damaged` if the commits include an external data change or a RESTORE that reverted lakelog commits."""
     rows = filter_since_repair(rows)
     external = [row for row in find_external_changes(rows) if not is_harmless(row)]
+    if any(map(Loss.parse, external)):
+        raise Damaged(f"{table}: the log has lost files, and its repair is unfinished.", fix=f"Run {repair_hint()}.")
     if external:
         last_good = int(external[-1]["version"]) - 1
         is_in_effect = external[-1] in filter_unreverted(rows, surely=True)

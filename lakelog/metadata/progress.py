@@ -52,7 +52,7 @@ ROW_DIGEST_SQL = "sha2(concat_ws(' ', t.offset, t.epoch, t.control), 256)"
 
 def format_new_epoch_advice() -> str:
     """Build the advice for a latest table that disagrees with the log's history."""
-    return f"Run {repair_hint()} to start a new epoch at the log end and rebuild the latest table."
+    return f"Run {repair_hint()} to make the two tables agree in a new epoch."
 
 
 def format_rebuild_advice() -> str:
@@ -148,9 +148,9 @@ class Progress:
                 )
         return Progress(marks)
 
-    def with_restore_id(self, identity: str) -> Progress:
+    def with_restore_id(self, identity: str, **fields: int) -> Progress:
         """Tag the progress with a restore ID, which fences every merge that read the previous progress."""
-        marks = {index: mark.with_fields(restore=identity) for index, mark in self.marks.items()}
+        marks = {index: mark.with_fields(restore=identity, **fields) for index, mark in self.marks.items()}
         return Progress(marks, external=self.external)
 
     @property
@@ -158,6 +158,16 @@ class Progress:
         """The ID of the restore that produced this table, if all partitions record the same one."""
         restore_ids = {control.get("restore") for control in self.controls.values()}
         return restore_ids.pop() if len(restore_ids) == 1 else None
+
+    @property
+    def restore_epoch(self) -> int:
+        """The log's epoch after the last restore, or 0. The restored offsets themselves have earlier epochs."""
+        return max(int(control.get("restore_epoch", 0)) for control in self.controls.values())
+
+    @property
+    def log_epoch(self) -> int:
+        """An epoch that the log must have reached."""
+        return max(self.restore_epoch, self.snapshot_id.epoch)
 
     @cached_property
     def controls(self) -> dict[int, dict[str, Any]]:

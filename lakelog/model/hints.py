@@ -201,6 +201,23 @@ def repair_hint(topic: str | None = None) -> str:
     return command_hint("repair()", "verify", topic, repair=True)
 
 
+def heal_hint(topic: str | None = None, **flags: bool) -> str:
+    """Return `repair_hint` with flags, in a form that needs no open topic. Without a topic, it covers all."""
+    topic = topic or get_hinted_topic()
+    call = f"lake.repair({', '.join([repr(topic), *(f'{name}=True' for name in flags)])})"
+    if topic == "TOPIC":
+        return command_hint(call, "verify", all=True, repair=True, **flags)
+    return command_hint(call, "verify", topic, repair=True, **flags)
+
+
+def describe_repair_choice(topic: str) -> str:
+    """Return both ways on for a topic whose log lacks changes that another table has."""
+    return (
+        f"To keep these changes, run {heal_hint(topic, confirm=True)}. To drop them, because the older state was"
+        f" restored on purpose, run {heal_hint(topic, confirm=True, rewind=True)}."
+    )
+
+
 def rebuild_hint(topic: str | None = None) -> str:
     """Return the call or command that rebuilds a topic's latest table."""
     topic = topic or get_hinted_topic()

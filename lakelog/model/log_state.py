@@ -51,6 +51,7 @@ class PartitionState:
         rolled: Segments that start below this offset are closed, even if no append has opened a new one yet.
         forgotten: Up to this offset, epochs missing from ``epochs`` may have had different records. 0 if none did.
         mirror: The source whose offsets the log preserves, or None if the log assigns its own.
+        erasures: The number of the topic's erasures that the list of erased keys must have. 0 if unknown.
     """
 
     partition: int
@@ -67,6 +68,7 @@ class PartitionState:
     forgotten: int = 0
     mirror: str | None = None
     records_from: int = 0
+    erasures: int = 0
 
     @classmethod
     def first(cls, partition: int, batch: str, *, origin: int = 0) -> PartitionState:
@@ -199,6 +201,8 @@ class PartitionState:
         }
         if self.mirror is not None:
             content["mirror"] = self.mirror
+        if self.erasures:
+            content["erasures"] = self.erasures
         if self.intent is not None:
             content["intent"] = asdict(self.intent)
         return json.dumps(content, sort_keys=True)
@@ -225,4 +229,5 @@ class PartitionState:
             content.get("forgotten", 0),
             content.get("mirror"),
             content.get("records_from", 0),
+            content.get("erasures", 0),
         )

@@ -18,7 +18,7 @@ from lakelog.model.names import TableRef
 from lakelog.model.results import Published
 from lakelog.model.retry import Attempts, raise_if_locked
 from lakelog.model.topic_log import TopicLog
-from lakelog.publishing import alteration, columns, ownership, target, vectors, violations, writing
+from lakelog.publishing import alteration, columns, ownership, survivors, target, vectors, violations, writing
 from lakelog.publishing.attempt import Attempt
 from lakelog.publishing.conversion import REJECTION_MARKER
 from lakelog.publishing.definition import Definition
@@ -80,6 +80,8 @@ def publish(
             attempt = Attempt(log, table, state, pending, erased.read_erasures(log.spark, log.root, log.uuid))
             # Overwriting covers the changes before the first commit, and no later ones.
             _require_allowed(attempt, overwrite and result is None, predecessor)
+            if not overwrite:
+                survivors.require_none(attempt)
             try:
                 with translate_rejections(log, table, attempt):
                     after, written = writing.commit(attempt, predecessor, force=overwrite)

@@ -7,11 +7,13 @@ from typing import TYPE_CHECKING
 from lakelog.errors import Damaged, InvalidConfig, NotFound
 from lakelog.latest.erasure import erased
 from lakelog.model.equality import build_comparable_sql
+from lakelog.model.hints import describe_repair_choice
 from lakelog.model.names import TableRef, quote_identifier
 from lakelog.model.text import format_count
 from lakelog.model.topic_log import TopicLog
 from lakelog.model.widening import plan_type_changes
-from lakelog.publishing import columns, ownership, rows, target
+from lakelog.publishing import columns, ownership, rows, survivors, target
+from lakelog.publishing.attempt import Attempt
 from lakelog.publishing.conversion import Conversion, to_topic_type
 from lakelog.publishing.definition import Definition
 from lakelog.publishing.state import TableState, describe_commit, find_pending, read_state
@@ -38,6 +40,10 @@ def verify_published(log: TopicLog, *, sample: float = 1.0) -> tuple[list[str], 
         commit = describe_commit(state.foreign[-1])
         return [f"Another writer changed the published table {table} in {commit}. {remedy}"], []
     pending = find_pending(log, state)
+    if pending is not None:
+        attempt = Attempt(log, table, state, pending, erased.read_erasures(log.spark, log.root, log.uuid))
+        if (ahead := survivors.count_survivors(attempt)) and not ownership.find_other_lake(log, table, state):
+            return [f"{survivors.describe(table, ahead)}. {describe_repair_choice(log.name)}"], []
     behind = f"The published table {table} is behind the latest table"
     try:
         if state.cursor is None:
@@ -54,6 +60,9 @@ def verify_published(log: TopicLog, *, sample: float = 1.0) -> tuple[list[str], 
             raise
         count = None
     if count is None:
+        # Only the old version of the latest table may be unreadable. This raises if the published table is.
+        with tables.translate_errors(table):
+            tables.read(log.spark, table, state.version).selectExpr("max(hash(string(struct(*))))").collect()
         return [], [f"{behind} and was not compared, because the version that it has can no longer be read."]
     problem = f"The published table {table} differs from the latest table in {format_count(count, 'key')}. {remedy}"
     return [problem] if count else [], [] if pending is None else [f"{behind}. The next publish updates it."]

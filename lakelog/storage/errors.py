@@ -8,11 +8,12 @@ from collections.abc import Iterator
 from urllib.parse import unquote
 
 from lakelog.errors import NOTHING_WRITTEN, Conflict, Damaged, InvalidRequest, LakelogError, NotFound, NotReady, Refused
-from lakelog.model.hints import rebuild_hint
-from lakelog.model.names import TableRef, get_scheme, strip_file_scheme
+from lakelog.model.hints import heal_hint
+from lakelog.model.names import get_scheme, strip_file_scheme
 from lakelog.storage.catalog import is_lost_response, translate_restriction
 from lakelog.storage.local_spark.metastore import translate_unopened
 from lakelog.storage.local_spark.prerequisites import describe_missing_connector
+from lakelog.storage.outages import translate_outage
 
 NOT_FOUND_CONDITIONS = (
     "DELTA_TABLE_NOT_FOUND",
@@ -128,21 +129,9 @@ def find_missing_file(error: BaseException | None) -> str | None:
 
 def build_damaged_file_error(table: object, problem: str) -> Damaged:
     """Build the error for a table with a missing or corrupt file."""
-    # If `table` is only a topic name, infer the table from the file path.
-    table_names = (
-        [str(table)]
-        if isinstance(table, TableRef)
-        else re.findall(r"[/.](bronze|silver|quarantine|runs|snapshots)/", problem)
-    )
-    is_silver = bool(table_names) and table_names[-1].endswith("silver")
-    rebuild_advice = (
-        f" Alternatively, if the log still has all its records, rebuild the latest table with {rebuild_hint()}."
-        if is_silver
-        else ""
-    )
     return Damaged(
         f"{table}: {problem.rstrip('.')}. A file of the table is missing or corrupt.",
-        fix=f"Restore it from a backup before continuing.{rebuild_advice}",
+        fix=f"If lakelog writes this table, run {heal_hint()}. Otherwise restore it from a backup.",
     )
 
 
@@ -175,6 +164,9 @@ def translate_error(error: BaseException, table: object) -> LakelogError | None:
         return mismatch
     if is_lost_response(error):
         return NotReady(f"{table}: the catalog's response was incomplete or invalid. Try again.")
+    # Spark reports a request that failed like a corrupt file.
+    if outage := translate_outage(f"{table}: a request to the store failed", error):
+        return outage
     condition = get_condition(error)
     summary = summarize_error(error)
     if isinstance(error, (OverflowError, ValueError)) and DATE_OUT_OF_RANGE.search(str(error)):
@@ -279,6 +271,8 @@ def translate_input_errors() -> Iterator[None]:
         ):
             file = unquote(strip_file_scheme(unreadable["uri"]))
             raise InvalidRequest(f"{file}{unreadable['reason']}.", effect=NOTHING_WRITTEN, file=file) from error
+        if outage := translate_outage("The input cannot be read", error):
+            raise outage from error
         # Spark Connect does not resolve a path until it is read.
         missing_path = (
             re.search(r"Path does not exist: (\S+?)\.?(?:\s|$)", str(error))

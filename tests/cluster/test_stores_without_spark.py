@@ -24,7 +24,7 @@ import pytest
 from deltalake import DeltaTable, write_deltalake
 from pyarrow import parquet
 
-from lakelog import Conflict, Damaged, InvalidRequest, Lake, NotFound
+from lakelog import Conflict, Damaged, InvalidRequest, Lake, NotFound, NotReady
 from lakelog.api.base_lake import system_clock
 from lakelog.cli import doctor
 from lakelog.ingest.files.parquet import read_footers
@@ -35,9 +35,10 @@ from lakelog.model.names import TableRef
 from lakelog.sources.files.directory import DirectorySource
 from lakelog.sources.files.listing import list_files
 from lakelog.storage import commit_cache, commit_file
-from lakelog.storage.deltars import checkpoints, mirror, stores
+from lakelog.storage.deltars import checkpoints, mirror, stores, writing
 from lakelog.storage.deltars import table as native_table
 from lakelog.storage.deltars.table import Table
+from lakelog.storage.salvage.survey import survey_table
 from tests.cluster.proxy import Handler, Proxy, Request, Response, build_error, run_proxy
 from tests.cluster.servers import BUCKET, Store, find_free_port, run_moto, run_server
 from tests.conftest import CliResult
@@ -370,14 +371,32 @@ def test_loser_of_a_commit_leaves_no_file(root: str, proxy: Proxy) -> None:
 
 @pytest.mark.integration
 def test_unanswered_commit_has_an_unknown_outcome(root: str, proxy: Proxy) -> None:
-    lake = open_native(root, system_clock)
+    table = Table(runs_table.get_runs_table(root))
 
     def fail_from_now_on(request: Request) -> None:
         proxy.handle = lambda request: build_error(403, "ExpiredToken")
 
     intercept_commit(proxy, fail_from_now_on)
     with pytest.raises(Damaged, match="may have been written"):
-        lease.acquire(lake, "new", "ours")
+        writing.commit_files(table.ref, table.version + 1, [], None)
+
+
+@pytest.mark.parametrize("refused", ["", "/part-", ".json"])
+@pytest.mark.parametrize(("status", "code"), [(503, 75), (403, 2)])
+def test_store_that_refuses_is_not_damage(proxy, stored, monkeypatch, refused, status, code) -> None:
+    monkeypatch.setitem(stores.RETRIES, "max_retries", 0)
+    lake = open_native(upload(stored, f"s3a://{BUCKET}/{uuid.uuid4().hex}"), system_clock)
+    proxy.handle = lambda request: (
+        build_error(status, "Refused")
+        if not refused or (request.kind == "PUT" and refused in request.key)
+        else proxy.forward(request)
+    )
+    calls = [lambda: lease.acquire(lake, "new", "ours")]
+    calls += [] if refused else [lambda: survey_table(None, runs_table.get_runs_table(lake.root))]
+    for call in calls:
+        with pytest.raises(NotReady) as caught:
+            call()
+        assert (caught.value.exit_code, caught.value.retryable) == (code, code == 75), caught.value
 
 
 @pytest.mark.integration

@@ -14,6 +14,7 @@ from kafka.admin import ACL, ACLOperation, ACLPermissionType, ResourcePattern, R
 from lakelog.sources.kafka.compaction import fetch_cleanups
 from lakelog.sources.kafka.reader import Connection
 from tests.docs.pages import parse_blocks, read_page
+from tests.printed import run_printed
 from tests.sources.databases.replicas import read_rows, run
 from tests.sources.databases.servers import PostgreSQL
 from tests.sources.kafka import topics
@@ -106,8 +107,11 @@ def test_back_up_move_and_return(follow, cli, tmp_path, monkeypatch):
     shutil.copytree(tmp_path / "shop-backup/lake", "lake", copy_function=shutil.copy)
     Path("in/3.csv").unlink()
     deliver("4.csv", "1003,30")
-    for command in ("apply", "run orders", "verify orders"):
-        run(cli, command)
+    run(cli, "apply")
+    stopped = cli("run orders")
+    assert (stopped.code, read_orders()) == (70, {1001: 10, 1002: 20})
+    run_printed(cli, stopped.err, "--rewind")
+    run(cli, "verify orders")
     assert read_orders() == {1001: 10, 1003: 30}
     assert "9999" in run(cli, "latest orders --at first").out
 

@@ -32,7 +32,9 @@ def topic(monkeypatch):
     topic = Mock()
     topic.name = "orders"
     topic.merge.return_value = topic.clean.return_value = SimpleNamespace(to_json=lambda: "{}")
-    monkeypatch.setattr(Settings, "open_lake", lambda self: SimpleNamespace(topic=lambda name: topic))
+    monkeypatch.setattr(
+        Settings, "open_lake", lambda self: SimpleNamespace(topic=lambda name: topic, repair=topic.repair)
+    )
     return topic
 
 
@@ -60,7 +62,7 @@ def test_verify_job_repairs(topic, capsys):
 
     assert run("verify", ["--topic=orders", "--repair"]) == 0
     assert json.loads(capsys.readouterr().out)["done"] == ["rebuilt"]
-    topic.repair.assert_called_once_with(dry_run=False)
+    topic.repair.assert_called_once_with("orders", dry_run=False, confirm=False, rewind=False)
 
 
 @pytest.mark.parametrize(

@@ -114,7 +114,16 @@ def test_promtool_accepts_the_file_and_fires_the_alerts_of_the_guide(tmp_path) -
             for name, topics in firing.items()
         ],
     }
-    (tmp_path / "test.yml").write_text(json.dumps({"rule_files": ["rules.yml"], "tests": [case]}))
+    # A topic without a limit whose runs are killed, and a lake whose runs have never ended.
+    killed = {
+        "interval": "1m",
+        "input_series": [{"series": 'lakelog_run_last_success_timestamp_seconds{topic="t"}', "values": "0+0x1700"}],
+        "alert_rule_test": [
+            {"eval_time": "27h", "alertname": "LakelogStale", "exp_alerts": [{"exp_labels": {"topic": "t"}}]},
+            {"eval_time": "27h", "alertname": "LakelogSilent", "exp_alerts": [{"exp_labels": {}}]},
+        ],
+    }
+    (tmp_path / "test.yml").write_text(json.dumps({"rule_files": ["rules.yml"], "tests": [case, killed]}))
     promtool("test", "rules", "test.yml")
 
 

@@ -37,16 +37,14 @@ def test_missing_file_is_reported_and_rebuild_fixes_it(lake: Lake, cli: Callable
     lost = delete_data_files(lake, "silver")
     verbs: list[Callable[[], object]] = [topic.merge, topic.verify]
     for verb in verbs:
-        with pytest.raises(Damaged, match=r"rebuild the latest table with merge\(rebuild=True\)") as refused:
+        with pytest.raises(Damaged, match=r"run lake.repair\(") as refused:
             verb()
-        assert f"{lost} is missing. A file of the table is missing or corrupt. Restore it from a backup" in str(
-            refused.value
-        )
+        assert f"{lost} is missing. A file of the table is missing or corrupt." in str(refused.value)
     for command in ("merge", "verify", "latest --engine spark"):
         answer = cli(
             f"--root {lake.root} {command.replace(' ', ' orders ', 1) if ' ' in command else f'{command} orders'}"
         )
-        assert (answer.code, f"with `lakelog --root {lake.root} merge orders --rebuild`." in answer.err) == (
+        assert (answer.code, f"run `lakelog --root {lake.root} verify orders --repair`." in answer.err) == (
             70,
             True,
         ), answer
@@ -61,9 +59,7 @@ def test_missing_file_is_reported_and_rebuild_fixes_it(lake: Lake, cli: Callable
     lost = delete_data_files(lake, "bronze")
     before = sorted(str(file) for file in Path(lake.root).rglob("*") if file.is_file())
     for verb in (topic.verify, topic.repair):
-        with pytest.raises(
-            Damaged, match="is missing or corrupt. Restore it from a backup before continuing"
-        ) as refused:
+        with pytest.raises(Damaged, match=r"is missing.* run lake.repair\('orders'") as refused:
             verb()
         assert lost in str(refused.value) and "rebuild the latest table" not in str(refused.value)
     assert sorted(str(file) for file in Path(lake.root).rglob("*") if file.is_file()) == before, "nothing was written"
@@ -84,7 +80,7 @@ def test_rebuild_recreates_missing_control_rows(lake: Lake) -> None:
     for mend in (lambda: topic.merge(rebuild=True), topic.repair):
         topic.append([{"key": "b", "value": "2"}])
         lost()
-        with pytest.raises(Damaged, match=r"rebuild the latest table with merge\(rebuild=True\)"):
+        with pytest.raises(Damaged, match=r"run lake.repair\("):
             topic.merge()
         mend()
         assert (topic.verify().problems, len(topic.latest().collect()), topic.status().unmerged_records) == ([], 3, 0)
@@ -110,7 +106,7 @@ def test_missing_file_is_reported_without_a_usable_snapshot(lake: Lake) -> None:
     assert topic.verify().ok
     shutil.copytree(folder, aside)
     lost = delete_data_files(lake, "silver")
-    with pytest.raises(Damaged, match="is missing or corrupt. Restore it from a backup") as refused:
+    with pytest.raises(Damaged, match="is missing or corrupt") as refused:
         topic.verify()
     assert lost in str(refused.value)
     with pytest.raises((LogIncomplete, Damaged)) as found:

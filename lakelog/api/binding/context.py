@@ -183,8 +183,14 @@ class TopicContext:
 
     def prepare_operation(self, *, dry_run: bool) -> LogEnd:
         """Return the pinned log end. A dry run leaves an interrupted operation pending."""
+        # Imported lazily because it loads the write paths.
+        from lakelog.latest.erasure.lost_erasures import require_listed
+
         if not dry_run:
-            return self.prepare_write(pin=True)
+            end = self.prepare_write(pin=True)
+            # Such an operation may bring back old rows, which only the list of erased keys keeps out.
+            require_listed(self.log, end)
+            return end
         self.refresh()
         return read_log_end(self.log, pin=True)
 

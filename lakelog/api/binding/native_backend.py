@@ -17,7 +17,7 @@ from lakelog.latest.key_filter import KeyFilter
 from lakelog.latest.native_ranking import NativeReader
 from lakelog.log import native_scan as log_scan
 from lakelog.log import validate_position
-from lakelog.metadata.progress import read_progress, require_within_log
+from lakelog.metadata.progress import read_progress
 from lakelog.metadata.retained_versions import find_retained_version
 from lakelog.metadata.tail import read_log_end
 from lakelog.model.arguments import require_partition
@@ -29,7 +29,7 @@ from lakelog.snapshots.time_travel import Point, find_snapshot, resolve_version
 from lakelog.storage.deltars import time_travel
 from lakelog.storage.deltars.rows import Rows
 from lakelog.storage.deltars.table import Table
-from lakelog.storage.errors import build_damaged_file_error, translate_errors
+from lakelog.storage.errors import translate_errors
 
 if TYPE_CHECKING:
     from lakelog.api.operations.appending.native_writer import NativeWriter
@@ -129,16 +129,11 @@ class NativeBackend:
         read_progress(self._context.log)
 
     def require_whole(self) -> None:
-        """Raise `Damaged` if either table is inconsistent or has lost a data file. Checks each local file's size."""
-        silver = latest_scan.open_latest_table(self._context.silver)
-        merged = read_progress(self._context.log, silver=silver)
-        bronze = Table(self._context.bronze)
-        for table in (bronze, silver):
-            broken = table.find_broken_files()
-            if broken:
-                more = f" (and {len(broken) - 1} more)" if len(broken) > 1 else ""
-                raise build_damaged_file_error(table.ref, f"{broken[0]}{more}")
-        require_within_log(self._context.name, merged, read_log_end(self._context.log, bronze=bronze).ends())
+        """Raise `Damaged` if the topic's tables disagree or have lost a file. Checks each file's size."""
+        # Imported lazily because it loads the write paths.
+        from lakelog.recovery.repair import damage
+
+        damage.require_whole(self._context.log)
 
     @property
     def _key(self) -> DeltaType:

@@ -8,7 +8,8 @@ import typer
 
 from lakelog.errors import InvalidRequest, LakelogError
 from lakelog.ingest.options import INPUT_OPTIONS
-from lakelog.job.interrupt import Interrupted
+from lakelog.job.interrupt import Interrupted, translate_environment
+from lakelog.storage.local_spark.crashes import describe_root_cause
 
 # The base class of Typer's usage errors. Its module differs between Typer releases, so look it up by name.
 UsageError: type[Exception] = next(kind for kind in typer.BadParameter.__mro__ if kind.__name__ == "ClickException")
@@ -29,7 +30,10 @@ def convert_failure(caught: BaseException | None, received: int | None) -> Lakel
         return Interrupted(signal.SIGINT)
     if isinstance(caught, UsageError):
         return InvalidRequest(caught.format_message() + _advise_on_option(caught))  # type: ignore[attr-defined]
-    return LakelogError(f"{type(caught).__name__}: {_shorten_message(str(caught))}", name="UNEXPECTED")
+    if caught is not None and (known := translate_environment(caught)):
+        return known
+    cause = "" if caught is None else describe_root_cause(caught)
+    return LakelogError(f"{type(caught).__name__}: {_shorten_message(str(caught))}{cause}", name="UNEXPECTED")
 
 
 def _advise_on_option(error: Exception) -> str:

@@ -297,6 +297,8 @@ def print_repaired(result: Repaired) -> None:
         print_line(f"{result.topic}: repaired (epoch {result.epoch}, the latest table is at version {result.version})")
     for action in result.done:
         print_line(f"  {action}")
+    for loss in result.losses:
+        print_line(f"  loss: {loss}")
     for warning in result.warnings:
         print_message(f"Warning: {warning}")
 

@@ -20,7 +20,6 @@ from lakelog.storage import databricks_connect
 from lakelog.storage.deltars.stores import explain_unreadable
 from lakelog.storage.local_spark.prerequisites import FETCHED_SCHEMES, describe_missing_connector
 from lakelog.storage.session import has_launcher
-from lakelog.storage.table_properties import PREFIX
 
 ENGINES = ("auto", "native", "spark")
 NOT_WRITABLE = "Make it writable for the current user, or use another root."
@@ -85,6 +84,8 @@ def validate_lake(
         error = NotFound(diagnosis.problem, fix=diagnosis.fix, name="NOT_A_LAKE")
         if not os.path.exists(folder):
             settings.suggest_apply(error)
+        elif has_topic_tables(settings):
+            error.details = {"repairable": True}
         raise error
     for name in topics:
         if not _is_directory(folder / name / "bronze" / "_delta_log"):
@@ -107,6 +108,13 @@ def validate_lake(
 def is_lake(folder: Path) -> bool:
     """Return whether a directory contains a lake. Raises `NotReady` if it cannot be accessed."""
     return _is_directory(folder / "_lakelog" / "runs" / "_delta_log")
+
+
+def has_topic_tables(settings: Settings, topics: Sequence[str] = ()) -> bool:
+    """Return whether a local root has a table of one of these topics, or by default of any."""
+    folder = settings.get_local_directory()
+    entries = [] if folder is None else _list_directory(folder)
+    return any(_is_topic(entry) for entry in entries if not topics or entry.name in topics)
 
 
 def _is_directory(path: Path) -> bool:
@@ -132,7 +140,7 @@ def explain_not_a_lake(root: str, folder: Path) -> Diagnosis:
         return Diagnosis(
             f"{root} is no longer a lake: it contains the topic {topics[0]}, but _lakelog/runs, which lists the topics,"
             " is missing.",
-            "Restore that directory from a backup.",
+            f"Run {cli_hint('verify', all=True, repair=True)} to list them again.",
         )
     inside = sorted(entry.name for entry in _list_directory(folder) if is_lake(entry))
     if inside:
@@ -156,9 +164,12 @@ def list_topic_directories(folder: Path) -> Iterator[str]:
 
 
 def _is_topic(folder: Path) -> bool:
-    """Return whether the first commit of the directory's bronze table marks it as a lakelog table."""
+    """Return whether a recent commit of the directory's log or latest table is lakelog's."""
+    commits = [
+        file for table in ("bronze", "silver") for file in sorted(folder.glob(f"{table}/_delta_log/*.json"))[-10:]
+    ]
     try:
-        return PREFIX in (folder / "bronze" / "_delta_log" / f"{0:020}.json").read_text(errors="replace")
+        return any('"lakelog' in file.read_text(errors="replace") for file in commits)
     except OSError:
         return False
 

@@ -116,6 +116,8 @@ def print_status(
                 f" {topic.published.foreign_commits[-1]}. To discard that change, run"
                 f" {cli_hint('publish', topic.topic, overwrite=True)}."
             )
+        for problem in freshness[topic.topic].unreadable if topic.topic in freshness else ():
+            output.print_message(f"{topic.topic}: {problem}")
         for sentence in describe_lost_files(topic.topic, topic.lost_files):
             output.print_message(f"{topic.topic}: {sentence}")
         if topic.pause is not None:
@@ -242,6 +244,8 @@ def describe_state(topic: TopicStatus, freshness: Freshness | None) -> str:
         return f"check {topic.last_verdict['outcome']}"
     if freshness.last_outcome in (FAILED, KILLED):
         return f"run {freshness.last_outcome}"
+    if freshness.unreadable:
+        return "unreadable"
     if topic.lost_files:
         return "rows lost"
     if freshness.stale:
@@ -254,7 +258,7 @@ def describe_state(topic: TopicStatus, freshness: Freshness | None) -> str:
         return "publish due"
     if any(entry["count"] for entry in freshness.backlog):
         return "loading" if freshness.running else "load due"
-    return "ok"
+    return "published table unknown" if published == "unknown" else "ok"
 
 
 def format_backlog(freshness: Freshness | None) -> str:

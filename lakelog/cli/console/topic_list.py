@@ -14,6 +14,7 @@ from lakelog.errors import InvalidRequest, LakelogError
 from lakelog.job.commands.each_topic import TopicOutcomes, apply_to_topics, list_topics
 
 if TYPE_CHECKING:
+    from lakelog.api.base_lake import BaseLake
     from lakelog.api.topic import Topic
     from lakelog.model.results import Result
 
@@ -42,15 +43,44 @@ def run_on_topics(
         writing: Whether the operation writes.
         select: Chooses the topics of ``--all``.
     """
-    if all == bool(names):
-        raise InvalidRequest("Specify either TOPIC or --all.")
+    require_names_or_all(names, all)
     lake = call.lake(names[:1] if names else (), writing=writing)
     topics = list(names or list_topics(lake, select))
+    run_on_names(
+        call,
+        lake,
+        topics,
+        lambda name: operate(lake.topic(name)),
+        print_result,
+        all=all,
+        activity=activity,
+        json_key=json_key,
+    )
 
-    def operate_with_progress(topic: Topic) -> Result:
-        place = f", {topics.index(topic.name) + 1} of {len(topics)} topics" if len(topics) > 1 else ""
-        with show_progress(f"{topic.name}: {activity}{place}", lake.spark):
-            return operate(topic)
+
+def require_names_or_all(names: Sequence[str] | None, all: bool) -> None:
+    """Raise `InvalidRequest` unless a command has either topics or ``--all``."""
+    if all == bool(names):
+        raise InvalidRequest("Specify either TOPIC or --all.")
+
+
+def run_on_names(
+    call: CommandContext,
+    lake: BaseLake,
+    topics: Sequence[str],
+    operate: Callable[[str], Result],
+    print_result: Callable[[Any], None],
+    *,
+    all: bool,
+    activity: str,
+    json_key: str,
+) -> None:
+    """Do what `run_on_topics` does, for an operation that opens each topic itself."""
+
+    def operate_with_progress(name: str) -> Result:
+        place = f", {topics.index(name) + 1} of {len(topics)} topics" if len(topics) > 1 else ""
+        with show_progress(f"{name}: {activity}{place}", lake.spark):
+            return operate(name)
 
     def on_error(error: LakelogError, outcomes: TopicOutcomes) -> None:
         if all:
@@ -60,7 +90,7 @@ def run_on_topics(
         raise error from error.__cause__
 
     on_result = (lambda result: None) if call.json else print_result
-    outcomes = apply_to_topics(lake, topics, operate_with_progress, on_result=on_result, on_error=on_error)
+    outcomes = apply_to_topics(topics, operate_with_progress, on_result=on_result, on_error=on_error)
     if call.json:
         output.print_json(outcomes.to_dict(json_key) if all or len(topics) > 1 else outcomes.results[0].to_dict())
     elif not topics:

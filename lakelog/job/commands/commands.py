@@ -19,7 +19,7 @@ from lakelog.job.commands.flags import CleanFlags, CompareFlags, EraseFlags, Mer
 from lakelog.job.commands.republish import Republished, find_worst_error, republish
 from lakelog.job.config.settings import Settings, get_root_override, load
 from lakelog.job.config.source_options import parse_inputs, select_sources
-from lakelog.job.interrupt import Signals
+from lakelog.job.interrupt import Signals, translate_environment
 from lakelog.log.ledger import InputToken
 from lakelog.model.checks import build_report, list_failed
 from lakelog.model.text import hints_for_topic
@@ -79,6 +79,10 @@ def run_command(args: Namespace, signals: Signals | None = None) -> Outcome:
             return _COMMANDS[args.verb](JobContext(args, lake, sources, settings))
     except LakelogError as error:
         return build_failure(error)
+    except Exception as error:
+        if (known := translate_environment(error)) is None:
+            raise
+        return build_failure(known)
 
 
 def build_failure(error: LakelogError, report: str | None = None) -> Outcome:
@@ -184,9 +188,13 @@ def _run_on_topics(
     work: JobContext, key: str, operate: Callable[[Topic], Result], select: Callable[[Topic], bool] | None = None
 ) -> Outcome:
     """Run an operation on the topic, or with ``--all`` on the selected topics, listing results under ``key``."""
+    lake = work.lake
     if work.given.all:
-        return _report_outcomes(apply_to_topics(work.lake, list_topics(work.lake, select), operate), key)
-    result = operate(work.topic)
+        return _report_outcomes(apply_to_topics(list_topics(lake, select), lambda name: operate(lake.topic(name))), key)
+    return _report_result(operate(work.topic))
+
+
+def _report_result(result: Result) -> Outcome:
     failure = find_failure(result)
     return Outcome(result.to_json()) if failure is None else build_failure(failure, result.to_json())
 
@@ -301,7 +309,10 @@ def _erase(work: JobContext) -> Outcome:
 
 def _verify(work: JobContext) -> Outcome:
     flags = VerifyFlags.of(vars(work.given))
-    return _run_on_topics(work, flags.json_key, flags.verify)
+    if work.given.all:
+        outcomes = apply_to_topics(flags.list_topics(work.lake), lambda name: flags.verify(work.lake, name))
+        return _report_outcomes(outcomes, flags.json_key)
+    return _report_result(flags.verify(work.lake, work.given.topic))
 
 
 def _doctor(work: JobContext) -> Outcome:

@@ -66,19 +66,18 @@ def list_topics(lake: BaseLake, select: Callable[[Topic], bool] | None) -> list[
 
 
 def apply_to_topics(
-    lake: BaseLake,
     names: Sequence[str],
-    operate: Callable[[Topic], Result],
+    operate: Callable[[str], Result],
     *,
     on_result: Callable[[Any], None] = lambda result: None,
     on_error: Callable[[LakelogError, TopicOutcomes], None] = lambda error, outcomes: None,
 ) -> TopicOutcomes:
-    """Call ``operate`` on each named topic. ``on_error`` gets the errors that it raises, and may raise to stop."""
+    """Call ``operate`` on each topic name. ``on_error`` gets the errors that it raises, and may raise to stop."""
     outcomes = TopicOutcomes()
     for name in names:
         try:
             with hints_for_topic(name):
-                result = operate(lake.topic(name))
+                result = operate(name)
         except LakelogError as error:
             outcomes.errors[name] = error
             on_error(outcomes.errors[name], outcomes)

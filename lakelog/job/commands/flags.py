@@ -11,6 +11,7 @@ from lakelog.ingest.options import INPUT_OPTIONS
 from lakelog.model.options import Option, list_options, option, select_fields
 
 if TYPE_CHECKING:
+    from lakelog.api.base_lake import BaseLake
     from lakelog.api.topic import Topic
     from lakelog.job.running.preparation import RunOptions
     from lakelog.model.results import Cleaned, Merged, Repaired, Verified
@@ -205,22 +206,33 @@ class EraseFlags(Flags):
 class VerifyFlags(Flags):
     """The options of ``verify``."""
 
-    repair: bool = flag(False, "Fix problems: start a new log epoch and rebuild the latest table.")
+    repair: bool = flag(False, "Fix problems: derive what one table has lost from the others.")
     sample: float = flag(1.0, "Fraction of the keys to recompute, above 0 and at most 1.", metavar="FRACTION")
     dry_run: bool = flag(False, "With --repair, show the steps without taking them.")
+    confirm: bool = flag(False, "With --repair, accept the losses that it lists.")
+    rewind: bool = flag(False, "With --repair, drop the changes that an older log lacks, instead of keeping them.")
 
     def __post_init__(self) -> None:
-        if self.dry_run and not self.repair:
-            raise InvalidRequest("--dry-run requires --repair. Without it, verify never writes.")
+        for name, is_set in {"--dry-run": self.dry_run, "--confirm": self.confirm, "--rewind": self.rewind}.items():
+            if is_set and not self.repair:
+                raise InvalidRequest(f"{name} requires --repair. Without it, verify never writes.")
 
     @property
     def json_key(self) -> str:
         """The JSON field that lists the results of several topics."""
         return "repaired" if self.repair else "verified"
 
-    def verify(self, topic: Topic) -> Verified | Repaired:
-        """Verify or repair a topic."""
-        return topic.repair(dry_run=self.dry_run) if self.repair else topic.verify(sample=self.sample)
+    def verify(self, lake: BaseLake, name: str) -> Verified | Repaired:
+        """Verify or repair a topic. One that needs a repair may be impossible to open."""
+        if self.repair:
+            return lake.repair(name, dry_run=self.dry_run, confirm=self.confirm, rewind=self.rewind)
+        return lake.topic(name).verify(sample=self.sample)
+
+    def list_topics(self, lake: BaseLake) -> list[str]:
+        """List the topics of ``--all``."""
+        from lakelog.api.operations.repair.lake import list_repairable
+
+        return list_repairable(lake._context) if self.repair else lake.topics()
 
 
 @dataclass(frozen=True)

@@ -15,7 +15,7 @@ from typing import TYPE_CHECKING, Any
 from urllib.parse import unquote
 
 from lakelog.api.binding.lake_table import RUNS_SCHEMA
-from lakelog.errors import Conflict, NotReady
+from lakelog.errors import Conflict, Damaged, NotReady
 from lakelog.model.names import TableRef, quote_literal
 from lakelog.model.records import as_datetime
 from lakelog.model.results import Run
@@ -26,6 +26,7 @@ from lakelog.storage.deltars import table as native_table
 from lakelog.storage.deltars import writing
 from lakelog.storage.deltars.stores import explain_unwritable
 from lakelog.storage.lock import table_lock
+from lakelog.storage.outages import build_access_error
 from lakelog.storage.statement import lock_for_commit, override_conf, small_statement
 
 if TYPE_CHECKING:
@@ -113,7 +114,11 @@ def _can_commit(table: native_table.Table) -> bool:
 
 def append_after(table: native_table.Table, rows: Sequence[tuple[Any, ...]]) -> bool:
     """Commit rows as the next version, under the lock of a local table. Return False if that version exists."""
-    return writing.commit_files(table.ref, table.version + 1, [_build_file(to_arrow(*rows))], None)
+    try:
+        return writing.commit_files(table.ref, table.version + 1, [_build_file(to_arrow(*rows))], None)
+    except Damaged as error:
+        # The outcome is unknown. Unlike a batch, a lease or a report does no harm either way.
+        raise build_access_error(f"{table.ref} cannot be written", error.__cause__ or error) from error
 
 
 def _append_missing(table: TableRef, runs: Sequence[Run]) -> None:

@@ -8,6 +8,7 @@ from collections.abc import Mapping, Sequence
 from typing import Any
 
 from lakelog.api.topic import Topic
+from lakelog.errors import UNSUPPORTED_FEATURE
 from lakelog.model.results import DONE, NOTHING, Step
 from lakelog.model.text import format_count
 from lakelog.sources.protocol import Source
@@ -18,8 +19,8 @@ UNITS = {"file": "file", "version": "version", "range": "message", "read": "row"
 MAX_UNFINISHED = 100
 
 
-def measure_backlog(topic: Topic, sources: Sequence[Source]) -> list[dict[str, Any]]:
-    """Measure the sources that can be asked without Spark, and leave out the others. Never raises."""
+def measure_backlog(topic: Topic, sources: Sequence[Source], errors: list[str] | None = None) -> list[dict[str, Any]]:
+    """Measure the sources that can be asked without Spark, and leave out the others. Failures go to ``errors``."""
     entries = []
     for source in sources:
         try:
@@ -27,6 +28,8 @@ def measure_backlog(topic: Topic, sources: Sequence[Source]) -> list[dict[str, A
                 entries.append(_build_entry(str(source), backlog.report.to_dict(), backlog.items))
         except Exception as error:
             logging.getLogger("lakelog").debug("%s: cannot measure the backlog of %s: %s", topic.name, source, error)
+            if errors is not None and getattr(error, "name", None) not in (UNSUPPORTED_FEATURE, "NEEDS_SPARK"):
+                errors.append(f"the backlog of {source} cannot be measured: {error}")
     return entries
 
 

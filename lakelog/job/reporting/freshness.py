@@ -2,27 +2,30 @@
 
 from __future__ import annotations
 
-import contextlib
 import datetime
 import json
 from collections.abc import Collection, Mapping, Sequence
 from dataclasses import dataclass, field
 from typing import Any, NamedTuple
 
-from lakelog.api.base_lake import BaseLake
+from lakelog.api.base_lake import BaseLake, system_clock
 from lakelog.api.topic import Topic
-from lakelog.errors import LakelogError
+from lakelog.errors import UNSUPPORTED_FEATURE, LakelogError
 from lakelog.job.leases import lease, runs_table
 from lakelog.job.reporting.backlog import measure_backlog
 from lakelog.model.hints import readdress_commands
 from lakelog.model.names import quote_literal
 from lakelog.model.records import as_datetime
 from lakelog.model.results import Result
+from lakelog.model.text import hints_for_topic
+from lakelog.recovery.repair import damage
 from lakelog.sources.protocol import Source
 from lakelog.storage.reader import TableReader, open_table
 
 # The outcome of a run that disappeared without a report.
 KILLED = "killed"
+# A report that ends later than this from now was written under a wrong clock.
+MAX_CLOCK_SKEW_MS = 60_000
 
 
 class LastRun(NamedTuple):
@@ -46,6 +49,7 @@ class Freshness(Result):
         backlog: The entries of `Run.backlog`, each with the time at which it was measured in ``measured_at``.
         max_staleness_ms: The topic's limit for the time since the last success, if it has one.
         stale: Whether that limit is exceeded, or no run has succeeded yet.
+        unreadable: The errors of the run reports, the sources and the published table, if they could not be read.
     """
 
     last_outcome: str | None = None
@@ -56,15 +60,25 @@ class Freshness(Result):
     backlog: list[dict[str, Any]] = field(default_factory=list)
     max_staleness_ms: int | None = None
     stale: bool = False
+    unreadable: list[str] = field(default_factory=list)
 
 
-def read_last_runs(table: TableReader, ignored_errors: Collection[str] = ()) -> dict[str, LastRun]:
-    """Return each topic's last run. Runs that were turned away by another's lease say nothing about the topic."""
+def read_last_runs(
+    table: TableReader, ignored_errors: Collection[str] = (), *, now: int | None = None
+) -> dict[str, LastRun]:
+    """Return each topic's last run. Runs that were turned away by another's lease say nothing about the topic.
+
+    A report from the future counts only if there is no other, so that it cannot hide the runs that followed it.
+    """
+    is_past = f"unix_millis(ended_at) <= {(now or system_clock()) + MAX_CLOCK_SKEW_MS}"
     ignored = ", ".join(map(quote_literal, [lease.RUN_IN_PROGRESS, *ignored_errors]))
     condition = f"verb = '{runs_table.ROW_TYPE}' AND coalesce(error, '') NOT IN ({ignored})"
     rows = table.select(f"""
-        SELECT topic, max(unix_millis(ended_at)) AS ended_ms,
-               max(CASE WHEN error IS NULL THEN unix_millis(ended_at) END) AS succeeded_ms
+        SELECT topic,
+               coalesce(max(CASE WHEN {is_past} THEN unix_millis(ended_at) END),
+                        max(unix_millis(ended_at))) AS ended_ms,
+               coalesce(max(CASE WHEN error IS NULL AND {is_past} THEN unix_millis(ended_at) END),
+                        max(CASE WHEN error IS NULL THEN unix_millis(ended_at) END)) AS succeeded_ms
         FROM t WHERE {condition} GROUP BY topic
     """)  # noqa: S608
     times = {row["topic"]: row for row in rows}
@@ -93,10 +107,15 @@ def read_freshness(
     """Return the freshness of topics. The given sources are measured now; for others, the last run's figure counts."""
     last_runs: dict[str, LastRun] = {}
     leases: dict[str, lease.Lease] = {}
-    with contextlib.suppress(LakelogError, ValueError):
+    unreadable = []
+    try:
         table = open_table(lease.get_session(lake), runs_table.get_runs_table(lake.root))
-        last_runs = read_last_runs(table)
+        last_runs = read_last_runs(table, now=lake.clock())
         leases = lease.read_latest(table, [topic.name for topic in topics])
+    except (LakelogError, ValueError) as error:
+        if getattr(error, "name", None) == UNSUPPORTED_FEATURE:
+            raise
+        unreadable.append(f"the run reports cannot be read: {error}")
     live = {name for name, held in leases.items() if held.is_live(lake.clock())}
     return {
         topic.name: _build_freshness(
@@ -105,22 +124,48 @@ def read_freshness(
             last_runs.get(topic.name),
             leases.get(topic.name),
             is_running=topic.name in live,
+            unreadable=[*unreadable, *_check_published(topic)],
         )
         for topic in topics
     }
 
 
+def _check_published(topic: Topic) -> list[str]:
+    """Report lost files of the published table. Its history does not show them, so idle runs go on succeeding."""
+    try:
+        with hints_for_topic(topic.name):
+            damage.require_undamaged([damage.find_published_damage(topic.log)])
+    except LakelogError as error:
+        return [str(error)]
+    return []
+
+
 def _build_freshness(
-    topic: Topic, sources: Sequence[Source], last: LastRun | None, held: lease.Lease | None, *, is_running: bool
+    topic: Topic,
+    sources: Sequence[Source],
+    last: LastRun | None,
+    held: lease.Lease | None,
+    *,
+    is_running: bool,
+    unreadable: list[str],
 ) -> Freshness:
     now = topic.clock()
     report = {} if last is None else readdress_commands(last.report)
+    # Lease numbers order the runs whatever their clocks said. Only a run that could not start has none.
+    is_overtaken = held is not None and (report.get("lease") or held.number) < held.number
+    if held is not None and held.ended and is_overtaken:
+        report = readdress_commands(held.report)
     succeeded_ms = None if last is None else last.succeeded_ms
     age_ms = None if succeeded_ms is None else max(0, now - succeeded_ms)
     limit_ms = topic.config.number("max.staleness.ms") or None
-    is_killed = held is not None and not held.ended and not is_running and (last is None or last.ended_ms <= held.since)
+    is_killed = (
+        held is not None
+        and not held.ended
+        and not is_running
+        and (last is None or is_overtaken or last.ended_ms <= held.since)
+    )
     backlog = {entry["source"]: {**entry, "measured_at": report["ended_at"]} for entry in report.get("backlog", ())}
-    for entry in measure_backlog(topic, [source.watch() for source in sources]):
+    for entry in measure_backlog(topic, [source.watch() for source in sources], unreadable):
         backlog[entry["source"]] = {**entry, "measured_at": as_datetime(now).isoformat()}
     return Freshness(
         last_outcome=KILLED if is_killed else report.get("outcome"),
@@ -131,4 +176,5 @@ def _build_freshness(
         backlog=list(backlog.values()),
         max_staleness_ms=limit_ms,
         stale=limit_ms is not None and (age_ms is None or age_ms > limit_ms),
+        unreadable=unreadable,
     )

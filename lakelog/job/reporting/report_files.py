@@ -175,8 +175,16 @@ def _get_overdue_ms(run: Run) -> list[int]:
 
 def write_metrics(file: str | os.PathLike[str], runs: Sequence[Run]) -> None:
     """Replace a metrics file with the runs' metrics. On `OSError`, the previous file is unchanged."""
+    write(file, format_metrics(runs, _read_previous(file)))
+
+
+def list_topics(file: str | os.PathLike[str]) -> list[str]:
+    """List the topics that a metrics file has."""
+    return sorted({sample.labels.get("topic", "") for sample in _parse_samples(_read_previous(file))})
+
+
+def _read_previous(file: str | os.PathLike[str]) -> str:
     try:
-        previous = Path(file).read_text(encoding="utf-8")
+        return Path(file).read_text(encoding="utf-8") if Path(file).is_file() else ""
     except (OSError, UnicodeDecodeError):
-        previous = ""
-    write(file, format_metrics(runs, previous))
+        return ""

@@ -335,7 +335,7 @@ class ContinuousRun:
         """Write the files in the form that a single run gives them."""
         reports = self._summary.runs
         result = reports[0] if self._options.topic is not None and reports else self._summary
-        write_files(result, reports, self._options.report, self._options.metrics if reports else None)
+        write_files(result, reports, self._options.report, self._options.metrics if reports or result.error else None)
 
     def _wait_until(self, deadline: float) -> bool:
         """Sleep, and return whether to stop. A signal leaves Spark running, which may be needed to release leases."""

@@ -187,7 +187,8 @@ def _require_table_in_project(settings: Settings, topic: Topic) -> None:
 def explain_failure(settings: Settings, caller: Caller, topic: str | None, caught: BaseException) -> LakelogError:
     """Convert whatever ended a topic's run, and suggest `lakelog apply` if a declared topic is missing."""
     if isinstance(caught, NotFound) and caught.name in (TopicNotFound.name, "NOT_A_LAKE"):
-        settings.suggest_apply(caught, topic)
+        if not caught.details.get("repairable"):
+            settings.suggest_apply(caught, topic)
     with hints_for_topic(topic):
         return caller.convert_error(caught)
 

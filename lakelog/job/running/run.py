@@ -17,7 +17,7 @@ from dataclasses import dataclass, field, replace
 from os import PathLike
 from typing import Any
 
-from lakelog.api.base_lake import BaseLake
+from lakelog.api.base_lake import BaseLake, system_clock
 from lakelog.api.topic import Topic
 from lakelog.compaction.findings import load_findings
 from lakelog.errors import Damaged, LakelogError, NotReady
@@ -31,6 +31,8 @@ from lakelog.job.running.paused import run_unless_paused
 from lakelog.job.running.provenance import get_versions, has_versions, hash_configuration, read_topic_state
 from lakelog.job.running.steps import IDLE_STEPS, MAX_IDLE_MS, STEPS, RunContext, StepResult
 from lakelog.latest.views import find_reader_view
+from lakelog.metadata.progress import read_progress, require_within_log
+from lakelog.metadata.tail import read_log_end
 from lakelog.model.hints import readdress_commands
 from lakelog.model.records import as_datetime
 from lakelog.model.results import DONE, FAILED, INTERRUPTED, NOTHING, SKIPPED, Pause, Result, Run, Step
@@ -39,6 +41,7 @@ from lakelog.model.retry import follow_retries
 from lakelog.model.text import hints_for_topic
 from lakelog.model.warning import log_warning, record_warnings, warn
 from lakelog.publishing import state as publishing
+from lakelog.recovery.repair.topic_definition import select_reported
 from lakelog.sources.configured import Lookup
 from lakelog.sources.protocol import ProgressCallback, Source
 from lakelog.storage import commit_cache
@@ -257,6 +260,8 @@ def _run_steps(engines: Engines, request: RunRequest, state: _RunState, signals:
     state.configuration = work.inspect(lambda topic: hash_configuration(topic, request.sources))
     work.is_idle = has_same_tables and work.previous["configuration"] == state.configuration
     state.before = work.previous["after"] if work.is_idle else _read_state(work)
+    if any(end < state.before["merged"][index] for index, end in state.before.get("ends", {}).items()):
+        work.inspect(_require_current_log)
     bad_file: LakelogError | None = None
     if work.is_idle and (findings := work.previous["schedule"].get("cleaning")):
         load_findings(work.reader.log, findings, state.before["bronze"], state.before["silver"])
@@ -297,6 +302,15 @@ def _run_steps(engines: Engines, request: RunRequest, state: _RunState, signals:
             bad_file = result.error
     if bad_file is not None:
         raise bad_file
+
+
+def _require_current_log(topic: Topic) -> None:
+    """Raise `Damaged` if the log is older than the latest table, before an append gives its offsets to new records."""
+    merged = read_progress(topic.log)
+    end = read_log_end(topic.log)
+    # A restore truncates the log first.
+    if end.intent is None and merged.log_epoch >= end.epoch:
+        require_within_log(topic.name, merged, end.ends())
 
 
 def _has_pending_changes(work: RunContext, state: _RunState) -> bool:
@@ -362,6 +376,7 @@ def _pass_on(work: RunContext, before: TableState, after: TableState) -> Schedul
     """Return the schedule for the next run. Drop the findings if the tables have changed since they were made."""
     is_current = work.checked == (after.get("bronze"), after.get("silver")) and before.get("epoch") == after["epoch"]
     schedule = work.schedule.copy()
+    schedule["properties"] = select_reported((work.started or work.reader)._context.properties)
     if not is_current:
         schedule.pop("idle_until", None)
         schedule.pop("cleaning", None)
@@ -391,9 +406,23 @@ def write_files(
             if label == "report":
                 report_files.write(file, result.to_json() + "\n")
             else:
-                report_files.write_metrics(file, topic_runs)
+                report_files.write_metrics(file, [*topic_runs, *_list_shared_failures(result, topic_runs, file)])
         except ImportError as error:
             # spark-submit --py-files ships lakelog without its dependencies.
             warn(f"{file} was not written: {error}. Install prometheus-client on the driver.")
         except OSError as error:
             log_warning("cannot write the %s to %s: %s", label, file, error)
+
+
+def _list_shared_failures(result: Any, topic_runs: Sequence[Run], metrics: str | PathLike[str]) -> list[Run]:
+    """Return stand-in runs for a failure that no topic reports, such as a typo in lakelog.toml, so that alerts fire.
+
+    If no topic is known, they are those of the metrics file. Otherwise the failure gets an empty topic.
+    """
+    if result.error is None or any(run.error for run in topic_runs):
+        return []
+    error = LakelogError(result.error["message"], name=result.error["error"])
+    error.exit_code = result.exit_code
+    root = topic_runs[0].root if topic_runs else ""
+    names = [] if topic_runs else report_files.list_topics(metrics)
+    return [build_unstarted(root, name, error, system_clock()) for name in names or [""]]

@@ -75,7 +75,7 @@ def start_run(
     finally:
         cleanup.close()
     reports = list_runs(result)
-    write_files(result, reports, options.report, options.metrics if reports else None)
+    write_files(result, reports, options.report, options.metrics)
     alerts.send(settings.webhook, settings.root or "", reports, result.error)
     return result
 

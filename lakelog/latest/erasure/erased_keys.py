@@ -11,9 +11,9 @@ from collections.abc import Mapping, Sequence
 from typing import TYPE_CHECKING, Any
 
 from lakelog.ingest.columns import fold_name, is_struct
-from lakelog.latest.erasure import erased
+from lakelog.latest.erasure import erased, lost_erasures
 from lakelog.latest.erasure.erased import Erasure
-from lakelog.metadata.tail import LogEnd
+from lakelog.metadata.tail import LogEnd, read_log_end
 from lakelog.model.names import quote_identifier, quote_literal
 from lakelog.model.spark_functions import F
 from lakelog.model.text import format_count
@@ -60,18 +60,24 @@ def list_lineage(log: TopicLog, properties: Mapping[str, str]) -> list[str]:
 
 def count_erased(log: TopicLog, properties: Mapping[str, str]) -> int:
     """Count the keys that were erased in a topic and in each of its ancestors."""
+    lost_erasures.require_listed(log, read_log_end(log))
     return len({item.digest for item in erased.read_erasures(log.spark, log.root, *list_lineage(log, properties))})
 
 
 def read_erasures(log: TopicLog, end: LogEnd, properties: Mapping[str, str]) -> list[Erasure]:
     """Return the erased keys of a topic and of its ancestors.
 
-    Cost: at most one metadata query, and none in a lake without erasures.
+    Raises:
+        Damaged: The list has lost an erasure of the topic.
+
+    Cost: at most one metadata query on Spark, and none in a lake without erasures.
     """
     # An erasure adds state rows to every partition.
     if ANCESTORS not in properties and all(tail.state.sequence == 1 for tail in end.tails.values()):
         return []
-    return erased.read_erasures(log.spark, log.root, *list_lineage(log, properties))
+    erasures = erased.read_erasures(log.spark, log.root, *list_lineage(log, properties))
+    lost_erasures.require_listed(log, end, erasures)
+    return erasures
 
 
 def build_digests_sql(log: TopicLog, erasures: Sequence[Erasure], key: str = "key") -> dict[str, str]:

@@ -40,6 +40,8 @@ class Schedule(TypedDict, total=False):
     compared_at: int
     compacted_version: int
     cleaning: dict[str, Any]
+    # A copy of the log's properties, from which a repair restores them.
+    properties: dict[str, str]
 
 
 @dataclass(frozen=True)

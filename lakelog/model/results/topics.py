@@ -92,8 +92,10 @@ class Repaired(Result):
         ends: The log end offsets afterwards.
         records: The number of records in the log.
         version: The version of the rebuilt latest table.
-        dry_run: Nothing was written, and ``done`` lists the steps that a repair would take.
-        warnings: The snapshots whose files are lost, which a repair cannot bring back.
+        dry_run: Nothing was written, and ``done`` lists the steps that a repair would take. If the first of them
+            is needed to read the log, ``epoch``, ``ends`` and ``records`` are 0 or empty.
+        warnings: The snapshots whose files are lost, which a repair cannot bring back, and what is left for you to do.
+        losses: What no table could give back. A repair with losses needs confirmation.
     """
 
     topic: str
@@ -105,6 +107,7 @@ class Repaired(Result):
     version: int | None
     dry_run: bool = False
     warnings: list[str] = field(default_factory=list)
+    losses: list[str] = field(default_factory=list)
 
     def _list_warnings(self) -> list[str]:
         return label_lines(self.topic, self.warnings)

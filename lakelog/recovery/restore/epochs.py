@@ -21,5 +21,5 @@ def find_highest_epoch(log: TopicLog, end: LogEnd) -> int:
     epochs += [entry.epoch for entry in erased.read_erasures(log.spark, log.root, log.uuid)]
     # An unreadable latest table contributes no epochs.
     with contextlib.suppress(Damaged, NotFound):
-        epochs += [mark.epoch for mark in read_stored_progress(log.spark, log.silver).marks.values()]
+        epochs.append(read_stored_progress(log.spark, log.silver).log_epoch)
     return max(epochs)

@@ -363,7 +363,8 @@ def _restore_silver(
                 table_properties.change(log.spark, log.silver, properties)
             evolution.reconcile(log, tables.read(log.spark, log.silver).schema)
             # A merge based on the restored state may have committed in between. The next attempt undoes it.
-            if upsert.write_progress(log, target_progress, target_progress.with_restore_id(intent.id), now=now):
+            fenced = target_progress.with_restore_id(intent.id, restore_epoch=end.epoch)
+            if upsert.write_progress(log, target_progress, fenced, now=now):
                 return end
         except Conflict as error:
             if error.name != Conflict.name:

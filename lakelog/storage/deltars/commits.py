@@ -10,11 +10,12 @@ from itertools import takewhile
 from types import MappingProxyType
 from typing import Any, NamedTuple
 
-from lakelog.errors import Damaged, NotFound
+from lakelog.errors import NotFound
 from lakelog.model.names import TableRef, to_local_path
 from lakelog.storage.commit_file import parse_commit_info
 from lakelog.storage.deltars import mirror
 from lakelog.storage.deltars.stores import get_storage_options, get_table_uri
+from lakelog.storage.errors import build_damaged_file_error
 
 # Number of commit files fetched from an object store in parallel.
 PARALLEL_READS = 16
@@ -112,7 +113,7 @@ def require_contiguous_commits(ref: TableRef, version: int, at: int | None) -> N
             f"{ref}: that version cannot be read any more or does not exist: commit {missing} is missing.",
             name="SNAPSHOT_NOT_FOUND",
         )
-    raise Damaged(f"{ref}: commit {missing} of its Delta log is missing. Restore the file or the table from a backup.")
+    raise build_damaged_file_error(ref, f"commit {missing} of its Delta log is missing")
 
 
 def _has_recent_checkpoint(folder: str, version: int) -> bool:

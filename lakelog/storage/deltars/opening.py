@@ -17,6 +17,7 @@ from lakelog.storage.deltars import commits, mirror
 from lakelog.storage.deltars.mirror import Mirror
 from lakelog.storage.deltars.stores import find_path_problem, get_storage_options, get_table_uri
 from lakelog.storage.errors import build_damaged_file_error, build_unknown_version_error, build_vacuumed_version_error
+from lakelog.storage.outages import build_access_error, is_store_error, translate_outage
 
 if TYPE_CHECKING:
     from deltalake import DeltaTable
@@ -74,9 +75,7 @@ def open_table(ref: TableRef, at: int | None) -> DeltaTable:
             return _open_with_retry(ref, at)
         except TableNotFoundError as error:
             if at is None and _list_delta_log(ref):
-                raise Damaged(
-                    f"{ref}: its Delta log cannot be read. A file is missing or corrupt. Restore it from a backup."
-                ) from error
+                raise build_damaged_file_error(ref, "its Delta log cannot be read") from error
             if at is None:
                 raise NotFound(f"{ref}: there is no Delta table or file of that name.") from error
             raise _build_version_error(ref, at, error) from error
@@ -209,8 +208,10 @@ def _translate_error(error: Exception, ref: TableRef, at: int | None) -> Lakelog
         return Damaged(f"{ref}: the table does not have the expected columns ({first_line}). Restore it from a backup.")
     if first_line.startswith("SQL error"):
         return None
-    if type(error).__module__.startswith(("obstore", "pyo3_object_store")):
-        return NotReady(f"{ref} cannot be read: {first_line}. Check the store's endpoint, region and credentials.")
+    if is_store_error(error):
+        return build_access_error(f"{ref} cannot be read", error)
+    if outage := translate_outage(f"{ref} cannot be read", error):
+        return outage
     if isinstance(error, PermissionError) or PERMISSION_DENIED.search(str(error)):
         file = FILE_NAME.search(str(error))
         prefix = f"{_to_relative_path(ref, file[0])}: " if file else ""

@@ -148,20 +148,6 @@ class Table:
         folder = quote(get_table_uri(self.ref), safe=":/")
         return [path if ":/" in path else f"{folder}/{path}" for path in paths]
 
-    def find_broken_files(self) -> list[str]:
-        """Describe each data file that is missing or has the wrong size. Only local tables are checked.
-
-        Raises:
-            NotReady: Access to the files is denied.
-        """
-        path = to_local_path(self.ref.path or "")
-        if path is None:
-            return []
-        with translate_deltars_errors(self.ref, self.at):
-            actions = self._read_actions()
-            files = zip(*(actions[name].to_pylist() for name in ("path", "size_bytes")), strict=True)
-            return [problem for name, size in files if (problem := _check_data_file(path, unquote(name), size))]
-
     def list_file_fields(self, *names: str) -> list[tuple[Any, ...]]:
         """Return fields of each data file's ``add`` action, such as ``min.offset``. A missing statistic is None."""
         with translate_deltars_errors(self.ref, self.at):
@@ -342,15 +328,6 @@ def _run_query(table: DeltaTable, query: str, **others: DeltaTable) -> Iterator[
     for name, other in others.items():
         builder.register(name, other)
     yield from pyarrow.RecordBatchReader.from_stream(builder.register("t", table).execute(query))
-
-
-def _check_data_file(folder: str, name: str, size: int) -> str:
-    """Describe a data file that is missing or has the wrong size. Return "" otherwise."""
-    try:
-        actual_size = os.stat(os.path.join(folder, name)).st_size
-    except (FileNotFoundError, NotADirectoryError):
-        return f"{name} is missing"
-    return "" if actual_size == size else f"{name} is corrupt: expected {size} bytes, found {actual_size}"
 
 
 def _to_history_row(commit: Commit) -> dict[str, Any]:

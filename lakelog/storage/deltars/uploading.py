@@ -5,13 +5,14 @@ from __future__ import annotations
 import contextlib
 from collections.abc import Mapping
 
-from lakelog.errors import NOTHING_WRITTEN, OUTCOME_UNKNOWN, Damaged, NotReady
+from lakelog.errors import NOTHING_WRITTEN, OUTCOME_UNKNOWN, Damaged
 from lakelog.model.names import TableRef
 from lakelog.model.retry import Attempts
 from lakelog.storage.deltars import mirror
 from lakelog.storage.deltars.checkpoints import upload_checkpoint
 from lakelog.storage.deltars.mirror import Mirror
 from lakelog.storage.deltars.stores import describe_store_error
+from lakelog.storage.outages import build_access_error
 
 # Shorter than on a local disk, because a new process fetches each commit since the checkpoint.
 CHECKPOINT_INTERVAL = 10
@@ -33,7 +34,7 @@ def upload_commit(ref: TableRef, version: int, files: Mapping[str, bytes], commi
         for path, content in files.items():
             copy.store.put(copy.locate(path), content)
     except (BaseError, OSError) as error:
-        raise NotReady(f"{ref} cannot be written: {describe_store_error(error)}.", effect=NOTHING_WRITTEN) from error
+        raise build_access_error(f"{ref} cannot be written", error, effect=NOTHING_WRITTEN) from error
     try:
         is_committed = _create(copy, name, commit)
     except (BaseError, OSError) as error:

@@ -1,8 +1,9 @@
-"""Report a JVM that ran out of memory or died, or a full disk, in one line."""
+"""Report a JVM that ran out of memory or died, or a disk that is full or read-only, in one line."""
 
 from __future__ import annotations
 
 import contextlib
+import errno
 import re
 import subprocess
 import traceback
@@ -10,6 +11,8 @@ from collections.abc import Iterator
 
 from lakelog.errors import LakelogError, NotReady
 from lakelog.model.text import choose_hint
+from lakelog.storage.local_spark.prerequisites import get_cache_dir
+from lakelog.storage.workarounds.error_causes import get_stack_trace
 from lakelog.storage.workarounds.jvm import get_jvm_process
 from lakelog.storage.workarounds.jvm import hide_py4j_logs as hide_py4j_logs
 
@@ -54,7 +57,7 @@ def translate_crash(error: BaseException) -> LakelogError | None:
 
 def translate_full_disk(error: BaseException) -> NotReady | None:
     """Return the error for a write that found no room, or None for any other exception."""
-    match = FULL_DISK.search(str(error))
+    match = FULL_DISK.search(f"{error}{get_stack_trace(error)}")
     if match is None:
         return None
     return NotReady(
@@ -62,6 +65,24 @@ def translate_full_disk(error: BaseException) -> NotReady | None:
         effect="A write in progress was committed completely or not at all.",
         fix="Make room on the disks of the lake and of the temporary directory, and try again.",
     )
+
+
+def translate_denied_file(error: BaseException) -> NotReady | None:
+    """Return the error for a file that the operating system will not let Python use, or None for any other."""
+    if not isinstance(error, OSError) or not error.filename:
+        return None
+    cache = get_cache_dir()
+    problem = f"{error.filename} cannot be used: {error.strerror}."
+    if str(error.filename).startswith(str(cache)) or str(error.filename) in map(str, cache.parents):
+        return NotReady(problem, fix=f"Make the cache {cache} writable, or set LAKELOG_CACHE to a directory that is.")
+    is_denied = error.errno in (errno.EACCES, errno.EPERM, errno.EROFS)
+    return NotReady(problem, fix="Give the current user access to it.") if is_denied else None
+
+
+def describe_root_cause(error: BaseException) -> str:
+    """Return the innermost cause of a Java exception after a space, or an empty string."""
+    causes = re.findall(r"^Caused by: .{1,300}", f"{error}\n{get_stack_trace(error)}", re.MULTILINE)
+    return f" {causes[-1]}" if causes else ""
 
 
 @contextlib.contextmanager

@@ -22,7 +22,6 @@ from lakelog.metadata import inspection as spark_inspection
 from lakelog.metadata import native_inspection
 from lakelog.model.names import TableRef
 from lakelog.storage.deltars.table import Table
-from lakelog.storage.errors import build_damaged_file_error
 from tests.cli.processes import NO_SPARK
 from tests.conftest import CliResult
 from tests.printed import drop_lake_options
@@ -71,7 +70,7 @@ def test_every_command_reports_missing_log(lake: Path, cli: Cli) -> None:
         answer = cli(f"--root {lake} {command}")
         assert answer.code == 5, (command, answer)
         assert "Error (UNKNOWN_TOPIC): The topic orders is listed in " in answer.err, command
-        advice = f"Restore it from a backup, or remove the topic with `lakelog --root {lake} topic delete orders`."
+        advice = f"verify orders --repair`. To remove the topic, run `lakelog --root {lake} topic delete orders`."
         assert advice in answer.err, command
     for query in ("SELECT * FROM orders", "DESCRIBE orders_log"):
         answer = cli(["--root", str(lake), "sql", "--engine", "duckdb", query])
@@ -85,13 +84,14 @@ def test_every_command_reports_missing_log(lake: Path, cli: Cli) -> None:
     with pytest.raises(TopicNotFound, match="is listed in"):
         Lake(str(lake)).topic("orders")
     state, detail = run_checks(cli, lake)["topic orders"]
-    assert state == "fail" and "is listed in" in detail and "Restore it from a backup" in detail
+    assert state == "fail" and "is listed in" in detail and "verify orders --repair" in detail
     assert cli(f"--root {lake} doctor").code == 2
 
 
 @pytest.mark.long
-@pytest.mark.parametrize(("table", "remedy"), [("bronze", ""), ("silver", "with `lakelog merge orders --rebuild`")])
-def test_missing_data_file_is_reported_with_advice(lake: Path, table: str, remedy: str, cli: Cli) -> None:
+@pytest.mark.parametrize("table", ["bronze", "silver"])
+def test_missing_data_file_is_reported_with_advice(lake: Path, table: str, cli: Cli) -> None:
+    remedy = "run `lakelog verify orders --repair`"
     lost = [file for file in list_data_files(lake / "orders" / table) if "=-" not in file.parent.name][0]
     lost.unlink()
     verb = "read" if table == "bronze" else "latest"
@@ -101,7 +101,7 @@ def test_missing_data_file_is_reported_with_advice(lake: Path, table: str, remed
         f"orders/{table}: {lost.relative_to(lake / 'orders' / table)} is missing."
         " A file of the table is missing or corrupt. " in answer.err
     )
-    assert "Restore it from a backup before continuing." in answer.err and remedy in drop_lake_options(answer.err)
+    assert remedy in drop_lake_options(answer.err)
     with pytest.raises(Damaged, match="is missing"):
         Lake(str(lake)).topic("orders").require_whole()  # type: ignore[attr-defined]
     state, detail = run_checks(cli, lake)["topic orders"]
@@ -123,6 +123,7 @@ def test_doctor_finds_corrupt_file_and_truncated_log(lake: Path, cli: Cli) -> No
     # Remove both appends, including the one that is already merged.
     for file in list_commits(lake / "orders" / "bronze")[1:]:
         file.unlink()
+        file.with_suffix(".crc").unlink(missing_ok=True)
     state, detail = run_checks(cli, Path(f"file://{lake}"))["topic orders"]
     assert state == "fail"
     assert f"log ends at 0: the log lost records. Run `lakelog --root file:{lake} verify orders --repair`" in detail
@@ -241,18 +242,6 @@ def test_non_lake_directory_gets_specific_advice(lake: Path, cli: Cli) -> None:
         "medallion is not a lake and is not empty. Use the root of an existing lake, or a new or empty directory."
         in answer.err
     )
-
-
-def test_rebuild_advice_depends_on_table_not_path() -> None:
-    for table, problem, advised in (
-        (TableRef.of("/data/silver/lake", "t", "bronze"), "/data/silver/lake/t/bronze/x.parquet is missing", False),
-        (TableRef.of("main.silver", "t", "silver"), "x", True),
-        (TableRef.of("/lake", "silver", "bronze"), "x", False),
-        ("quicksilver", "/lake/quicksilver/bronze/x.parquet is missing", False),
-        ("/data/silver", "x", False),
-        ("orders", "/data/bronze/orders/silver/bucket=0/x.parquet is missing", True),
-    ):
-        assert ("merge(rebuild=True)" in str(build_damaged_file_error(table, problem))) is advised, table
 
 
 # External changes to the log before a RESTORE to a timestamp, and the problem that each causes.

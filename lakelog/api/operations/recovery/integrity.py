@@ -1,4 +1,4 @@
-"""Verify and repair a topic."""
+"""Verify a topic."""
 
 from __future__ import annotations
 
@@ -9,14 +9,15 @@ from typing import TYPE_CHECKING
 from lakelog.api.binding.context import TopicContext
 from lakelog.api.operations.inspection import list_snapshot_positions
 from lakelog.latest import silver, verify
+from lakelog.latest.erasure import lost_erasures
 from lakelog.latest.verify import Snapshots
+from lakelog.metadata.tail import read_log_end
 from lakelog.model.positions import SnapshotPosition
-from lakelog.model.results import Repaired, Verified
+from lakelog.model.results import Verified
+from lakelog.model.text import hints_for_topic
 from lakelog.publishing.verify import verify_published
-from lakelog.recovery import intents
-from lakelog.recovery.repair import repair
+from lakelog.recovery.repair import damage
 from lakelog.snapshots import time_travel
-from lakelog.storage import table_properties
 from lakelog.storage.lost_executors import survives_lost_executors
 from lakelog.storage.tables import translate_errors
 
@@ -26,35 +27,24 @@ if TYPE_CHECKING:
 
 @survives_lost_executors
 def verify_topic(context: TopicContext, *, sample: float) -> Verified:
-    """Check the log and recompute the latest table, then compare the published table. Changes nothing."""
-    context.refresh()
-    with translate_errors(context.name):
-        result = verify.verify(context.log, _load_snapshots(context), sample)
+    """Check the tables' files and the log, recompute the latest table and compare the published one. Writes nothing."""
+    with hints_for_topic(context.name), translate_errors(context.name):
+        for topic in (None, context.name):
+            damage.require_undamaged(damage.find_damage(context.spark, context.root, topic).values())
+        context.refresh()
+        log = context.log
+        damage.require_undamaged([damage.find_published_damage(log)])
+        result = verify.verify(log, load_snapshots(context), sample)
         # Comparing with a damaged latest table would only repeat its problems.
-        problems, warnings = verify_published(context.log, sample=sample) if result.ok else (result.problems, [])
-        lost = time_travel.describe_lost_snapshots(context.log)
+        problems, warnings = verify_published(log, sample=sample) if result.ok else (result.problems, [])
+        if result.ok and (unlisted := lost_erasures.find_lost(log, read_log_end(log, pin=True))):
+            problems.append(str(lost_erasures.build_error(log, len(unlisted))))
+        lost = time_travel.describe_lost_snapshots(log)
         return replace(result, problems=problems, warnings=[*result.warnings, *lost, *warnings])
 
 
-def repair_topic(context: TopicContext, *, dry_run: bool = False) -> Repaired:
-    """Repair a topic whose tables were changed outside lakelog. A healthy topic is left unchanged."""
-    context.refresh()
-    table_properties.require_writable(context.name, context.properties)
-    context.cached_end = None
-    with translate_errors(context.name):
-        result = repair.preview(context.log, _load_snapshots(context)) if dry_run else _run_repair(context)
-        return replace(result, warnings=time_travel.describe_lost_snapshots(context.log))
-
-
-def _run_repair(context: TopicContext) -> Repaired:
-    # Repair the log first: a pending operation can only be finished on a consistent log.
-    begun = repair.start_new_epoch(context.log, _load_snapshots(context), now=context.clock())
-    unfinished = intents.finish_before_repair(context.log, now=context.clock())
-    context.refresh()
-    return repair.repair(context.log, _load_snapshots(context), now=context.clock(), unfinished=unfinished, begun=begun)
-
-
-def _load_snapshots(context: TopicContext) -> Snapshots:
+def load_snapshots(context: TopicContext) -> Snapshots:
+    """Return the topic's snapshots, as a verification or a rebuild takes them."""
     return Snapshots(list_snapshot_positions(context), partial(_read_snapshot_rows, context))
 
 

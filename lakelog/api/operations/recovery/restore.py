@@ -250,7 +250,7 @@ def _prepare_restore(context: TopicContext, log: str, *, dry_run: bool) -> tuple
     """Return the log end, and whether the log has damage that a truncating restore repairs."""
     try:
         if not dry_run:
-            return context.prepare_write(pin=True), False
+            return context.prepare_operation(dry_run=False), False
         context.refresh()
         end = read_log_end(context.log, pin=True)
     except Damaged as error:

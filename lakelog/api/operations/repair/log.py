@@ -1,0 +1,74 @@
+"""The stage of a repair in which the latest table stands in for what the log has lost."""
+
+from __future__ import annotations
+
+import copy
+from collections.abc import Mapping
+from dataclasses import replace
+
+from lakelog.api.binding.context import TopicContext
+from lakelog.api.operations.repair.plan import RepairPlan
+from lakelog.metadata.pause import PAUSED, format_pause
+from lakelog.publishing import target
+from lakelog.recovery.repair import refill, topic_definition
+from lakelog.recovery.repair.refill import Shortfall
+
+POSITIONS_LOST = (
+    "a repair could not tell how far the sources were read, so they will deliver again what they still have."
+    " First remove any input that was reverted, or that is older than input which is gone"
+)
+
+
+def describe_losses(shortfall: Shortfall, *, has_latest: bool) -> list[str]:
+    """Say what a refill cannot bring back."""
+    losses = [
+        "of the records that the log lacks, the superseded and the unmerged ones are lost, so their history is gone"
+        " and their loads may no longer be reverted"
+        if has_latest
+        else "the latest table is damaged too, so the records that the log lacks are lost unless they are published"
+    ]
+    if shortfall.lacks_positions:
+        losses.append("tokens and positions of sources may be lost, so the topic is paused until you have checked them")
+    if shortfall.lacks_commits:
+        losses.append("recent changes of the topic's settings may be lost")
+    return losses
+
+
+def refill_log(context: TopicContext, plan: RepairPlan) -> None:
+    """Refill a log that has lost files or is older than the other tables, unless the user wants the older state."""
+    log = context.log
+    shortfall = refill.find_shortfall(log)
+    # A RESTORE or DELETE is deliberate. It needs no question unless readers of a published table would lose rows.
+    if shortfall is None or (shortfall.is_manual and target.locate(log) is None):
+        return
+    is_choice = not shortfall.losses
+    problem = shortfall.problem + (refill.describe_missing_rows(log, shortfall) if is_choice else "")
+    if plan.rewind and is_choice:
+        loss = "every later change is lost, including reverts and restores, unless a source delivers it again"
+        plan.approve([problem], "take the topic back to the state of its log", [loss], is_choice=True)
+        if refill.has_erased_records(log, shortfall.version):
+            without_latest = replace(shortfall, merged=None)
+            plan.done += refill.refill(log, without_latest, context.properties, now=context.clock(), rebuild=False)
+        return
+    losses = describe_losses(shortfall, has_latest=shortfall.merged is not None)
+    plan.approve([problem], "write the rows of the latest table back into the log", losses, is_choice=is_choice)
+    write_log(context, plan, shortfall, context.properties)
+    context.refresh()
+
+
+def write_log(
+    context: TopicContext, plan: RepairPlan, shortfall: Shortfall, known: Mapping[str, str], *, rebuild: bool = False
+) -> None:
+    """Refill the log. It gets the ``known`` properties, and the types and the ordering rule of the latest table."""
+    properties = dict(known)
+    merged = shortfall.merged
+    if merged is not None and shortfall.lacks_commits:
+        properties |= topic_definition.derive_properties(context.spark, context.silver, merged)
+    if merged is not None and merged.rule != context.rule:
+        properties |= topic_definition.describe_rule(merged.rule)
+        plan.warnings.append(f"The topic has the ordering rule of its latest table, {merged.rule}.")
+    if shortfall.lacks_positions:
+        properties[PAUSED] = format_pause(POSITIONS_LOST, context.clock())
+    planned = copy.copy(context)
+    planned.apply_properties(properties)
+    plan.done += refill.refill(planned.log, shortfall, properties, now=context.clock(), rebuild=rebuild)

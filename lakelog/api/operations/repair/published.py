@@ -1,0 +1,135 @@
+"""The last stage of a repair: keep what only the published table has, and write again what it has lost."""
+
+from __future__ import annotations
+
+import contextlib
+
+from lakelog.api.binding.context import TopicContext
+from lakelog.api.operations import merge, publishing
+from lakelog.api.operations.appending.append import append_prepared
+from lakelog.api.operations.repair.files import drop_if_empty
+from lakelog.api.operations.repair.plan import RepairPlan
+from lakelog.api.operations.topics import reloading
+from lakelog.errors import Damaged, NotFound
+from lakelog.ingest.inputs.opening import FileOptions
+from lakelog.latest.erasure import erased
+from lakelog.log.append import AppendOptions
+from lakelog.model.names import TableRef
+from lakelog.model.text import format_count
+from lakelog.publishing import ownership, publish, survivors, target
+from lakelog.publishing.attempt import Attempt
+from lakelog.publishing.state import TableState, find_pending, read_state
+from lakelog.publishing.verify import verify_published
+from lakelog.recovery.repair import damage
+from lakelog.snapshots import time_travel
+from lakelog.storage import frames, tables
+from lakelog.storage.salvage.mending import Loss, mend
+from lakelog.storage.salvage.survey import Survey
+
+
+def repair_published(context: TopicContext, plan: RepairPlan) -> None:
+    """Repair the published table, if it is this topic's. Another writer's changes are only reported.
+
+    Raises:
+        GateFailed: The table needs rows that do not pass the audit.
+    """
+    log = context.log
+    table = target.locate(log)
+    if table is None:
+        return
+    survey = damage.find_published_damage(log)
+    version = None if survey is None else _mend(context, plan, survey)
+    state = read_state(log, table)
+    is_owned = ownership.OWNED_TABLE in context.properties if state is None else ownership.is_owned(log, table, state)
+    if not is_owned or ownership.find_other_lake(log, table, state) or reloading.is_reloading(context):
+        return
+    is_incomplete = state is None or any(map(Loss.parse, state.foreign))
+    if is_incomplete and survey is None:
+        problem = "does not exist" if state is None else "lacks the rows of its lost files"
+        plan.approve([f"the published table {table} {problem}"], "publish its rows again")
+        drop_if_empty(log.spark, table)
+    if state is not None and not all(map(Loss.parse, state.foreign)):
+        changed = ownership.build_changed_error(log, table, state)
+        if is_incomplete:
+            raise changed
+        plan.warnings.append(str(changed))
+        return
+    is_rewound = plan.rewind and bool(plan.problems)
+    if (state is not None and _keep_survivors(context, plan, table, state)) or is_rewound:
+        version = publishing.require_audit(context)
+    elif survey is None and is_incomplete:
+        version = _choose_version(context, table)
+    elif survey is None:
+        plan.warnings += [] if plan.problems else verify_published(log)[0]
+        return
+    written = publish.publish(log, table, version=version, overwrite=is_incomplete or plan.rewind, compare=True)
+    plan.done.append(
+        f"published {format_count(written.inserted + written.updated + written.deleted, 'row')} to {table}"
+    )
+
+
+def _mend(context: TopicContext, plan: RepairPlan, survey: Survey) -> int | None:
+    """Make the table readable, and return the version of the latest table to publish to it."""
+    log = context.log
+    damage.require_definition(survey, log.name)
+    is_owned = survey.metadata["id"] == context.properties.get(ownership.OWNED_TABLE)
+    if not is_owned or ownership.find_other_lake(log, survey.table, TableState(survey.version)):
+        raise Damaged(
+            f"{survey.table}: {survey.summarize()}. This lake has not published to that table.",
+            effect="The table is unchanged.",
+            fix=f"Repair it from the lake that has, or set {target.SETTING} to another table.",
+        )
+    if reloading.is_reloading(context):
+        raise reloading.build_error(context)
+    problem = f"{survey.table}: {survey.summarize()}"
+    plan.approve([problem], "write the published table again in place", damage.describe_own_columns(log, survey))
+    # The audit comes first: readers are better off with an error than with a table that silently lacks rows.
+    has_intact_history = len(survey.problems) == len(survey.lost)
+    version = _choose_version(context, survey.table) if has_intact_history else publishing.require_audit(context)
+    mend(log.spark, survey)
+    plan.done.append(f"{survey.table} was made readable")
+    return version
+
+
+def _choose_version(context: TopicContext, table: TableRef) -> int | None:
+    """Return a version with the rows that were published last. If there is none, audit the newest."""
+    log = context.log
+    newest = tables.read_latest_version(log.spark, log.silver)
+    state = read_state(log, table)
+    if state is not None and state.cursor is not None:
+        pending = find_pending(log, state, newest)
+        if pending is None or (pending.is_known and not pending.commits):
+            return newest
+        with contextlib.suppress(Damaged, NotFound):
+            if pending.is_known and not any(map(Loss.parse, pending.commits)):
+                time_travel.require_files(log, state.cursor.version)
+                return state.cursor.version
+    return publishing.require_audit(context)
+
+
+def _keep_survivors(context: TopicContext, plan: RepairPlan, table: TableRef, state: TableState) -> bool:
+    """Append the changes that only the published table has, unless the user rewinds. Return whether it has any."""
+    log = context.log
+    pending = find_pending(log, state)
+    if pending is None:
+        return False
+    found = survivors.find_survivors(
+        Attempt(log, table, state, pending, erased.read_erasures(log.spark, log.root, log.uuid))
+    )
+    found = None if found is None else frames.checkpoint_lazily(found)
+    count = 0 if found is None else found.count()
+    if found is None or not count:
+        return False
+    problems = [survivors.describe(table, count)]
+    if plan.rewind:
+        loss = "those changes are lost, unless a source delivers them again"
+        plan.approve(problems, "take the published table back to the state of the log", [loss], is_choice=True)
+        return True
+    loss = "their history, timestamps, headers and unpublished columns are lost"
+    plan.approve(problems, "append those changes to the log", [loss], is_choice=True)
+    context.prepare_write()
+    # The rows have passed the append's quality gate before.
+    append_prepared(context, survivors.build_records(log, found), FileOptions(), AppendOptions())
+    merge.merge_all(context)
+    plan.done.append(f"appended the published state of {format_count(count, 'key')}")
+    return True

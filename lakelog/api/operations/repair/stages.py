@@ -1,0 +1,88 @@
+"""Repair a topic: make its tables readable, and then derive what each lacks from the others.
+
+Every stage looks at the tables as they are, so a repair that was interrupted is simply run again.
+"""
+
+from __future__ import annotations
+
+import contextlib
+from dataclasses import replace
+
+from lakelog.api.binding.context import TopicContext
+from lakelog.api.operations import pausing
+from lakelog.api.operations.recovery.integrity import load_snapshots
+from lakelog.api.operations.repair import files, log, published
+from lakelog.api.operations.repair.plan import PreviewEnded, RepairPlan
+from lakelog.errors import Damaged
+from lakelog.latest.erasure import lost_erasures
+from lakelog.metadata.tail import scan_log_end
+from lakelog.model.results import Repaired
+from lakelog.model.text import format_count, hints_for_topic
+from lakelog.recovery import intents
+from lakelog.recovery.repair import repair
+from lakelog.snapshots import time_travel
+from lakelog.storage import table_properties, tables
+
+
+def repair_topic(context: TopicContext, plan: RepairPlan) -> Repaired:
+    """Repair a topic that could be opened. A healthy topic is left unchanged."""
+    with contextlib.suppress(PreviewEnded), hints_for_topic(context.name), tables.translate_errors(context.name):
+        files.mend_tables(context.spark, context.root, plan)
+        return repair_rows(context, plan)
+    return build_preview(plan)
+
+
+def build_preview(plan: RepairPlan) -> Repaired:
+    """Build the result of a dry run that ended at a step without which the log may be unreadable."""
+    return plan.add_to(Repaired(plan.topic, [], [], epoch=0, ends={}, records=0, version=None, dry_run=True))
+
+
+def repair_rows(context: TopicContext, plan: RepairPlan) -> Repaired:
+    """Run the stages that need a readable log."""
+    context.refresh()
+    table_properties.require_writable(context.name, context.properties)
+    context.cached_end = None
+    files.mend_latest_table(context.log, plan)
+    log.refill_log(context, plan)
+    _relist_erasures(context, plan)
+    result = repair.preview(context.log, load_snapshots(context)) if plan.dry_run else _rebuild(context)
+    plan.problems += result.problems
+    plan.done += result.done
+    if not (plan.dry_run and result.problems):
+        with contextlib.suppress(PreviewEnded):
+            published.repair_published(context, plan)
+    plan.warnings += time_travel.describe_lost_snapshots(context.log)
+    if plan.problems != result.problems and not plan.dry_run:
+        version = tables.read_latest_version(context.spark, context.silver)
+        result = replace(result, ends=context.read_end().ends(), version=version)
+    if plan.problems and context.pause is not None:
+        plan.warnings.append(f"The topic is {context.pause.describe()}")
+    return plan.add_to(result)
+
+
+def _rebuild(context: TopicContext) -> Repaired:
+    # Repair the log first: a pending operation can only be finished on a consistent log.
+    begun = repair.start_new_epoch(context.log, load_snapshots(context), now=context.clock())
+    unfinished = intents.finish_before_repair(context.log, now=context.clock())
+    context.refresh()
+    return repair.repair(context.log, load_snapshots(context), now=context.clock(), unfinished=unfinished, begun=begun)
+
+
+def _relist_erasures(context: TopicContext, plan: RepairPlan) -> None:
+    try:
+        end = scan_log_end(context.log)
+    except Damaged:
+        # The next stage names the commit that has deleted the state rows.
+        return
+    lost = lost_erasures.find_lost(context.log, end)
+    if not lost:
+        return
+    losses = ["the last versions of the erased keys are lost, so an old record in new input can bring such a key back"]
+    if unknown := sum("digest" not in intent.arguments for intent in lost):
+        losses.append(f"the keys of {format_count(unknown, 'erasure')} are lost, and must be erased again")
+    problem = lost_erasures.build_error(context.log, len(lost)).problem.removesuffix(".")
+    plan.approve([problem], "list the erasures again from the log", losses)
+    if unknown:
+        pausing.pause_topic(context, "the list of erased keys was lost. Repeat each erasure of several keys")
+    lost_erasures.relist(context.log, end, lost)
+    plan.done.append(f"listed {format_count(len(lost), 'erasure')} again")

@@ -1,0 +1,86 @@
+"""What a check could not read is not ``ok``, and every failure reaches the metrics with its cause."""
+
+from __future__ import annotations
+
+import errno
+import json
+from dataclasses import replace
+from pathlib import Path
+
+import pytest
+
+from lakelog import InvalidRequest
+from lakelog.api.base_lake import system_clock
+from lakelog.cli.console.failure import convert_failure
+from lakelog.job.interrupt import to_lakelog_error
+from lakelog.job.leases import lease, runs_table
+from lakelog.job.reporting.report_files import format_metrics
+from lakelog.job.running.run import build_unstarted
+from lakelog.storage.errors import translate_error
+from tests.printed import find_commands
+from tests.recovery.repair.damages import find_data_file
+
+RUN = replace(build_unstarted("/lake", "t", InvalidRequest(""), 0), outcome="done", error=None, exit_code=0)
+
+
+def read_state(cli, lake) -> str:
+    return json.loads(cli(f"--root {lake.root} status orders --json").out)["topics"][0]["state"]
+
+
+def record_run(lake, name: str, *, ahead_ms: int = 0, fails: bool = False, starts: bool = True) -> None:
+    lake.clock.now = system_clock() + ahead_ms
+    run = build_unstarted(lake.root, "orders", InvalidRequest("no"), lake.clock(), name)
+    run = replace(run, lease=lease.acquire(lake, "orders", name).number if starts else None)
+    run = run if fails else replace(run, outcome="done", error=None, exit_code=0)
+    assert runs_table.record(lake.root, [run], None) is True
+
+
+@pytest.mark.parametrize(("ahead_ms", "starts"), [(30_000, True), (86_400_000, True), (86_400_000, False)])
+def test_run_with_a_fast_clock_hides_no_later_failure(stored, cli, ahead_ms, starts):
+    record_run(stored, "fast", ahead_ms=ahead_ms)
+    assert read_state(cli, stored) == "ok"
+    record_run(stored, "failed", fails=True, starts=starts)
+    assert read_state(cli, stored) == "run failed"
+
+
+def test_unreadable_reports_are_not_ok(stored, cli):
+    record_run(stored, "first")
+    find_data_file(Path(stored.root, "_lakelog/runs")).unlink()
+    assert read_state(cli, stored) == "unreadable"
+    assert find_commands(cli(f"--root {stored.root} status").err, "verify --all --repair")
+
+
+def test_unreadable_source_is_not_ok(stored, cli, tmp_path, monkeypatch):
+    monkeypatch.chdir(tmp_path)
+    Path("lakelog.toml").write_text('[topics.orders]\nsources = ["./unmounted"]\n')
+    assert read_state(cli, stored) == "unreadable"
+
+
+@pytest.mark.parametrize(("before", "labels"), [([RUN], 'root="/lake",topic="t"'), ([], 'root="",topic=""')])
+def test_typo_in_the_configuration_reaches_the_metrics(cli, tmp_path, monkeypatch, before, labels):
+    monkeypatch.chdir(tmp_path)
+    Path("lakelog.toml").write_text("rooot = ")
+    Path("run.prom").write_text(format_metrics(before))
+    assert cli("run --all --metrics-file run.prom").code == 2
+    codes = [line for line in Path("run.prom").read_text().splitlines() if line.startswith("lakelog_run_exit_code")]
+    assert codes == [f"lakelog_run_exit_code{{{labels}}} 2.0"]
+
+
+@pytest.mark.parametrize("convert", [to_lakelog_error, lambda error: convert_failure(error, None)])
+def test_failure_names_its_cause(convert, monkeypatch):
+    monkeypatch.setenv("LAKELOG_CACHE", "/cache")
+    java = (
+        "An error occurred\n: [TASK_WRITE_FAILED]\n" + "\tat a.B.c(B.java)\n" * 50 + "Caused by: java.io.IOException: "
+    )
+    for error, code, cause in (
+        (RuntimeError(f"{java}File too large"), 2, "File too large"),
+        (RuntimeError(f"{java}Input/output error"), 1, "Input/output error"),
+        (OSError(errno.EROFS, "Read-only file system", "/cache/log4j2.properties"), 2, "set LAKELOG_CACHE"),
+    ):
+        assert (convert(error).exit_code, cause in str(convert(error))) == (code, True)
+
+
+@pytest.mark.parametrize(("status", "code"), [(503, 75), (403, 2)])
+def test_file_that_the_store_withholds_from_spark_is_not_damage(status, code):
+    text = f"[FAILED_READ_FILE.NO_HINT] x\nCaused by: S3Exception: (Service: S3, Status Code: {status}, Request ID: 1)"
+    assert translate_error(RuntimeError(text), "orders").exit_code == code
