@@ -4,8 +4,8 @@ A delete without a version, such as a Kafka tombstone, is a barrier: every later
 `model.ordering`). A later record whose version is not above the deleted row's is either a redelivery, or belongs to a
 key that was created again. Only the user can tell which, so the record is a hazard. With `SKIP_OLDER`, it is left out.
 
-The deleted row's version is read from the log. If the log does not have it, because compaction has removed the row or
-the source never delivered it, the record loads with a warning.
+The deleted row's version is read from the log, and from `deleted_versions` once the row has left the log. If neither
+has it, for example because the source never delivered the row, the record loads with a warning.
 
 The check scans the latest table's tombstones. It therefore starts with the first barrier that is appended, which gives
 the log the property `HAS_BARRIERS`.
@@ -14,9 +14,11 @@ the log the property `HAS_BARRIERS`.
 from __future__ import annotations
 
 import contextlib
+from collections.abc import Mapping
 from dataclasses import replace
 from typing import TYPE_CHECKING
 
+from lakelog.checks import deleted_versions
 from lakelog.checks.redelivery import UNREADABLE, select_versions
 from lakelog.ingest.inputs.opening import ORDER
 from lakelog.ingest.request import Request
@@ -53,6 +55,14 @@ def is_wanted(log: TopicLog) -> bool:
     config = log.config
     is_asked_for = config.flag(SKIP_OLDER) or is_reported(config, REVIVED_KEY)
     return log.rule.barriers and not config.text("replica.of") and is_asked_for
+
+
+def prepare_removal(log: TopicLog, end: LogEnd, below: Mapping[int, int]) -> None:
+    """Save what the check needs of the records ``below`` these offsets, before the log loses them."""
+    if not any(below.values()) or not is_wanted(log):
+        return
+    if log.config.flag(SKIP_OLDER) or HAS_BARRIERS in (table_properties.read(log.spark, log.table) or {}):
+        deleted_versions.save_versions(log, end, below)
 
 
 def check_batch(log: TopicLog, batch: Batch, end: LogEnd, *, is_shared: bool) -> dict[str, int]:
@@ -125,6 +135,8 @@ def _judge_records(log: TopicLog, rows: DataFrame, end: LogEnd) -> DataFrame | N
         if not keys.count():
             return None
         logged = plan_pinned_query(log, build_records_sql(log, state.end.version)).select(*KEY, "version")
+        if (removed := deleted_versions.read_versions(log, state.end, keys)) is not None:
+            logged = logged.unionByName(removed)
         # Retention may have removed a live row from the log.
         latest = stored.selectExpr(*KEY, "version", f"if({IS_BARRIER}, `timestamp`, NULL) AS deleted_at")
         earlier = (

@@ -1,7 +1,7 @@
 """Plan log compaction and execute the plan, one commit per step.
 
 1. Record in the log state which offsets may be missing (``cleaned`` and ``deletes_from``).
-2. Rewrite the segments, in groups.
+2. Save the versions of deleted rows (`deleted_versions`), and rewrite the segments, in groups.
 3. Expire silver's tombstones and set delete horizons.
 4. Advance the checkpoint.
 
@@ -16,6 +16,7 @@ from collections.abc import Callable, Mapping, Sequence
 from dataclasses import replace
 from typing import TYPE_CHECKING
 
+from lakelog.checks import deleted_versions, revivals
 from lakelog.compaction import rewrite, version_retention, winners
 from lakelog.compaction.cleaning_plan import CleaningPlan, zero_failed_counts
 from lakelog.compaction.rewrite import RemovalCounts
@@ -187,6 +188,7 @@ def execute(
     end = _mark_cleaned(log, planned)
     if planned.drops:
         require_rule()
+        revivals.prepare_removal(log, planned.end, planned.to)
     for group in group_segments(planned.segments_to_rewrite, MAX_COMMIT_BYTES, MAX_COMMIT_SEGMENTS):
         readable = [(index, segment) for index, segment in group if index not in errors]
         failed, end = _rewrite_group(log, planned, rows, end, readable)
@@ -302,7 +304,10 @@ def _write_tombstones(log: TopicLog, planned: CleaningPlan, errors: Mapping[int,
         figures = {index: {**counts, "forgotten": 0} for index, counts in planned.figures.items()}
         return replace(planned, figures=figures)
 
-    return retry_on_conflict(log.name, write)
+    executed = retry_on_conflict(log.name, write)
+    if log.rule.barriers and (executed.count("forgotten") or deletes_immediately):
+        deleted_versions.drop_forgotten(log)
+    return executed
 
 
 def _write_checkpoints(log: TopicLog, planned: CleaningPlan, errors: Mapping[int, LakelogError], end: LogEnd) -> bool:

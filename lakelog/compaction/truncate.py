@@ -10,6 +10,7 @@ import uuid
 from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass, replace
 
+from lakelog.checks import revivals
 from lakelog.errors import TABLE_LOCKED, Conflict, Damaged, OffsetOutOfRange, Refused, extend_message
 from lakelog.log import state, truncation
 from lakelog.metadata.commit_metadata import build_metadata
@@ -270,6 +271,7 @@ def finish(log: TopicLog, end: LogEnd, intent: Intent, *, now: int) -> int:
 
 def remove_below(log: TopicLog, end: LogEnd, identity: str) -> int:
     """Remove the rows below the log start offsets, entire segments first. Return the record count. Idempotent."""
+    revivals.prepare_removal(log, end, end.starts())
     attempts = Attempts(
         log.name,
         "the log start has moved, but the records below it could not be removed",

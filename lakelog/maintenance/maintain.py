@@ -43,7 +43,7 @@ if TYPE_CHECKING:
 COPY_PREFIX = "snapshot_"
 COPY_NAME = re.compile("snapshot_[0-9a-f]{12}")
 # The lake's system tables. Every run, verdict and offset commit adds a small file to one of them.
-SYSTEM_TABLES = ("runs", "snapshots", "verdicts", "positions", "erased", "exports", "streams")
+SYSTEM_TABLES = ("runs", "snapshots", "verdicts", "positions", "erased", "exports", "streams", "versions")
 MIN_FILES_TO_COMPACT = 32
 # Each run commits twice to the runs table. Every commit that Delta keeps makes the table slower to open.
 BUSY_RUNS_VERSION = 1000

@@ -80,14 +80,51 @@ def test_backlog_warns_and_a_direct_delete_counts(lake: Lake, tmp_path):
         load(strict, tmp_path / "other")
 
 
-@pytest.mark.long
-def test_after_compaction_a_time_before_the_delete_warns(lake: Lake, tmp_path, clock):
-    topic = lake.create_topic("orders", key="id INT", value="rev TIMESTAMP", order_by="rev")
-    deliver(tmp_path / "in", (1, "2023-01-02T00:00:00Z"), (2, "2023-01-02T00:00:00Z"), (1, None), (2, None))
-    assert not load(topic, tmp_path / "in")
-    topic.merge()
-    clock.tick(86_400_000)
+def compact(topic, clock):
+    clock.tick(2 * 86_400_000)
     topic.roll()
-    topic.clean()
-    deliver(tmp_path / "in", (1, "2023-01-01T00:00:00Z"), (2, "2023-11-15T00:00:00Z"))
-    assert load(topic, tmp_path / "in") == {UNKNOWN_VERSION: 1}
+    topic.clean(force=True)
+
+
+def read_keys(topic):
+    return sorted(row["id"] for row in topic.latest(fresh=True).collect())
+
+
+@pytest.mark.long
+def test_compaction_does_not_change_the_verdict(lake: Lake, tmp_path, clock):
+    folder = tmp_path / "in"
+    topic = lake.create_topic(
+        "orders", key="id INT", value="rev TIMESTAMP", order_by="rev", config={"input.hazards": "fail"}
+    )
+    older, deleted, newer = (f"2023-01-0{day}T00:00:00Z" for day in (1, 2, 3))
+    deliver(folder, (1, deleted), (2, deleted), *[(key, None) for key in (1, 2, 3, 4)])
+    assert not load(topic, folder)
+    # The second pass removes the tombstones too.
+    compact(topic, clock)
+    compact(topic, clock)
+    assert topic.read().isEmpty()
+    # The source never had rows 3 and 4. Only a time after the delete shows that such a record is new.
+    deliver(folder, (1, older), (2, newer), (3, older), (4, "2023-11-15T00:00:00Z"))
+    with pytest.raises(InvalidRequest, match="brings back 1 deleted key"):
+        load(topic, folder)
+    topic.configure({"tombstone.skip.older": True})
+    assert load(topic, folder) == {SKIPPED: 1, UNKNOWN_VERSION: 1}
+    assert read_keys(topic) == [2, 3, 4]
+
+
+@pytest.mark.long
+def test_saved_versions_follow_a_revert_and_their_retention(lake: Lake, spark, tmp_path, clock):
+    config = {"tombstone.skip.older": True, "tombstone.version.retention.ms": 0}
+    topic = lake.create_topic("orders", key="id INT", value="rev INT", order_by="rev", config=config)
+    native = Lake(lake.root, clock=clock).topic("orders")
+    wrong = native.append([{"id": 1, "rev": 999}])
+    native.append([{"id": 2, "rev": 5}, *({"key": {"id": key}, "tombstone": True} for key in (1, 2))])
+    compact(topic, clock)
+    topic.revert(wrong)
+    deliver(tmp_path / "in", (1, 4), (2, 4))
+    assert load(topic, tmp_path / "in")[SKIPPED] == 1
+    assert read_keys(topic) == [1]
+
+    compact(topic, clock)
+    saved = spark.read.format("delta").load(f"{lake.root}/_lakelog/versions")
+    assert [row["version"] for row in saved.collect()] == ['["999"]']
