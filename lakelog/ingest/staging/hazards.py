@@ -14,8 +14,7 @@ from lakelog.ingest.inputs.tabular import DELETE_FLAGS, flatten_type
 from lakelog.ingest.request import DOUBTFUL_DELETE, LEADING_ZEROS, Request
 from lakelog.ingest.values.texts import is_number
 from lakelog.model.config import INFERRED
-from lakelog.model.hazards import Hazard as Hazard
-from lakelog.model.hazards import apply_policy, is_reported
+from lakelog.model.hazards import Hazard, apply_policy, is_reported
 from lakelog.model.hints import cli_hint, locate_source_option
 from lakelog.model.input_settings import (
     EMPTY_ORDER,

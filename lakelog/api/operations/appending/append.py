@@ -9,7 +9,7 @@ from dataclasses import dataclass, replace
 from typing import TYPE_CHECKING, Any, NamedTuple
 
 from lakelog.api.binding.context import TopicContext
-from lakelog.api.operations.appending.checklist import CHECKS, STATED_ROW_CHECKS, describe_attempt
+from lakelog.api.operations.appending.checklist import CHECKS, describe_attempt
 from lakelog.api.operations.appending.parsing import parse_and_evolve
 from lakelog.checks.check import NO_MAPPING, Attempt, Checklist, Input, Rewrite
 from lakelog.checks.known_keys import read_rows_at
@@ -104,8 +104,6 @@ def append_prepared(
     The caller has called `TopicContext.prepare_write` and chosen the gate. The configuration is not reloaded, so a
     concurrent change to the validation settings causes a conflict.
     """
-    if rewrite is not None and checks is CHECKS:
-        checks = STATED_ROW_CHECKS
     result = append.find_committed(context.log, options, context.clock())
     if result is None:
         captured = append.capture_end(context.log, options, context.cached_end)
