@@ -12,7 +12,9 @@ from lakelog.api.binding.lake_table import LakeTable
 from lakelog.api.operations.topics.declarations import apply_declarations
 from lakelog.errors import NOTHING_WRITTEN, InvalidRequest
 from lakelog.ingest.columns import fold_name
-from lakelog.ingest.inputs.tabular import flatten_type
+from lakelog.ingest.inputs.tabular import flatten_type, flatten_types
+from lakelog.ingest.messages.options import READ_LOGICAL_TYPES
+from lakelog.ingest.messages.shapes import NUMBERS
 from lakelog.job.config.settings import Settings, parse_mapping
 from lakelog.model.declarations import TopicDeclaration
 from lakelog.model.names import check_topic_name, quote_identifier
@@ -237,7 +239,22 @@ def _sample_source(context: TopicContext, request: SetupRequest) -> dict[str, An
     )
     request = replace(request, choices=choices, keeps_formats=True)
     section = derive_section(request, WarningDialog(context.name), lambda: context.spark, {})
-    return dict(section["sources"][0])
+    source = dict(section["sources"][0])
+    detected = set(source.get("decode", ())) - set(request.source_table.get("decode", ()))
+    if READ_LOGICAL_TYPES in detected and not _has_types_of(context, section):
+        # The topic stores the encoded values. Decoding later ones would mix both in a column, and double its keys.
+        source["decode"] = {name: text for name, text in source["decode"].items() if name != READ_LOGICAL_TYPES}
+    return source
+
+
+def _has_types_of(context: TopicContext, section: Section) -> bool:
+    """Return whether the topic has the derived kind of type in each of its columns that is not a plain number."""
+    stored = flatten_types(context.types)
+    return all(
+        data_type.typeName() in (*NUMBERS, stored.get(name, data_type).typeName())
+        for side in ("key", "value")
+        for name, data_type in flatten_type(side, frames.parse_type(context.spark, section[side], what=side)).items()
+    )
 
 
 def require_same_choices(context: TopicContext, request: SetupRequest) -> None:

@@ -24,6 +24,8 @@ from lakelog.ingest.messages.logical_types import LogicalReader
 from lakelog.ingest.messages.shapes import convert_to_type
 from lakelog.ingest.messages.spark_decoder import ship_decoder
 from lakelog.sources.kafka.sample_rows import examine
+from tests.sources.kafka import topics
+from tests.sources.kafka.broker import running
 from tests.sources.kafka.capture_avro import CAPTURE
 from tests.sources.kafka.samples import Setup, build_sample, decode_sample
 from tests.sources.kafka.serializers import Serializers, build_record
@@ -175,3 +177,21 @@ def test_union_keeps_its_value_or_warns(registry, monkeypatch):
     monkeypatch.setattr(fastavro, "__version__", "1.14.0")
     (warning,) = reader.list_warnings(uses, {})
     assert "can change the values of amount in messages" in warning
+
+
+@pytest.mark.integration
+@pytest.mark.long
+@pytest.mark.filterwarnings("ignore::lakelog.LakelogWarning")
+def test_existing_topic_keeps_its_encodings_until_it_is_replaced(lake, registry, tmp_path):
+    schema = {"type": "struct", "fields": [{"field": "id", "type": "int64"}, {"field": "price", **DECIMAL}]}
+    lake.create_topic("items", key="id BIGINT", value="price STRING", config={"publish.table": "true"})
+    with running(tmp_path / "broker") as broker:
+        topics.create(broker, "items")
+        topics.produce(
+            broker, "items", [topics.Message(0, b"1", write_json(registry, schema, {"id": 1, "price": "BNI="}))]
+        )
+        for replace, price in ((False, "BNI="), (True, Decimal("12.34"))):
+            decode = {"value": "json", **registry.options}
+            lake.run(lake.init("items", f"kafka://{broker.address}/items", decode=decode, yes=True, replace=replace))
+            published = lake.spark.read.format("delta").load(f"{lake.root}/items/published")
+            assert published.collect() == [(1, price)]
