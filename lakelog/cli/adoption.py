@@ -24,7 +24,11 @@ from lakelog.model.text import format_count
 commands = typer.Typer()
 
 
-@register_command(commands, example="lakelog adopt customers sales.customers --key-columns id --order-by updated_at")
+@register_command(
+    commands,
+    example="lakelog adopt customers sales.customers --from sales.changes --key-columns id"
+    " --order-by updated_at --trial",
+)
 def adopt(
     call: CommandContext,
     topic: TopicArgument,
@@ -81,8 +85,8 @@ def adopt(
     """Create a topic that takes over an existing Delta table.
 
     Start with --trial, and name what the old job reads with --from. The old job keeps running, and the topic publishes
-    to a table of its own, which `lakelog compare` checks against TABLE. To switch, stop the old job, and repeat the
-    command without --trial.
+    to a table of its own, which you check with `lakelog compare TOPIC --with TABLE`. To switch, stop the old job, and
+    repeat the command without --trial.
 
     TABLE then becomes the topic's published table, and keeps its name, columns, history and rows. The source takes the
     options of init, and is added to lakelog.toml. To resume after an interruption, repeat the command.

@@ -118,9 +118,10 @@ def test_config_names_a_file_or_a_setting(file: str, tmp_path: Path, monkeypatch
 
 @pytest.fixture
 def customers(spark: SparkSession) -> Iterator[None]:
-    """The table that the example of ``adopt`` names."""
+    """The tables that the example of ``adopt`` names."""
     spark.sql("CREATE SCHEMA sales")
     spark.sql("CREATE TABLE sales.customers USING delta AS SELECT 1 AS id, TIMESTAMP '2026-05-06' AS updated_at")
+    spark.sql("CREATE TABLE sales.changes USING delta AS SELECT * FROM sales.customers")
     yield
     spark.sql("DROP SCHEMA sales CASCADE")
 
@@ -139,6 +140,7 @@ def test_help_examples_work(cli: Cli, spark: SparkSession, tmp_path: Path, monke
     command_names = [command for command in commands(cli) if command not in WITH_DATABASE]
     assert set(FIRST + LAST) < set(command_names)
     notices = {
+        "adopt": r"Nothing shows that sales\.customers loses the keys .*\n",
         "restore": r"Warning: This restore changes no row: .*\n",
         "topic delete": r"The published table .* stays, with its rows.*\n",
         "demo": r"Error \(GATE_FAILED\): .*day5\.csv.*\nError \(GATE_FAILED\): 1 of 1 topics failed: orders\.\n",
