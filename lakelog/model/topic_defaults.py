@@ -45,8 +45,8 @@ BY_COMMAND: Mapping[str, Mapping[str, Value]] = {
 EXCEPTIONS = {
     AUTO_VECTORS: "Not set if the topic has no published table, except by `init` in a catalog.",
     HAZARDS: f"`{HAZARDS_WITH_GAPS}` if records may lack columns, as Kafka messages do. Not set for change events"
-    " without `--order-by`, or by `adopt` without `--from`.",
-    UNKNOWN_COLUMNS: "Not set by `adopt` without `--from`.",
+    " without an ordering column, or by `adopt` without a source.",
+    UNKNOWN_COLUMNS: "Not set by `adopt` without a source.",
     MAX_LAG: f"Raised to `{MIN_LAG}` or `{SNAPSHOT_RETENTION}` if one of them is longer.",
     MAX_MESSAGE_BYTES: "Only over JDBC.",
 }

@@ -485,6 +485,7 @@ def test_azure(azure_root: str, stored: Lake, cli: Callable[..., CliResult]) -> 
     assert open_original(runs_table.get_runs_table(root)).version() == Table(runs_table.get_runs_table(root)).version
 
 
+@pytest.mark.integration
 def test_parquet_footers_are_read_in_the_store(proxy: Proxy) -> None:
     folder = f"s3a://{BUCKET}/{uuid.uuid4().hex}"
     assert Settings(root=folder).connect_store()

@@ -43,7 +43,7 @@ class FolderOptions:
     )
     # With None, an error suggests this option if the files of one date share no keys.
     parts_by_date: bool | None = option(
-        None, "With --sync, the files of one date are one dump.", negatable=True, adjustable=True
+        None, "Among full dumps, the files of one date are one dump.", negatable=True, adjustable=True
     )
     starting_after: str | None = option(
         None,
