@@ -381,6 +381,7 @@ def test_unanswered_commit_has_an_unknown_outcome(root: str, proxy: Proxy) -> No
         writing.commit_files(table.ref, table.version + 1, [], None)
 
 
+@pytest.mark.integration
 @pytest.mark.parametrize("refused", ["", "/part-", ".json"])
 @pytest.mark.parametrize(("status", "code"), [(503, 75), (403, 2)])
 def test_store_that_refuses_is_not_damage(proxy, stored, monkeypatch, refused, status, code) -> None:
