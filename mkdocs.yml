@@ -72,6 +72,7 @@ nav:
       - reference/configuration.md
       - reference/lakelog-toml.md
       - reference/sources.md
+      - reference/adoption.md
       - reference/folders.md
       - reference/delta-sources.md
       - reference/runs.md

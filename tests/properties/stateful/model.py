@@ -252,10 +252,13 @@ class Model:
             return replace(message, timestamp=now)
         return message if version is None else replace(self.with_version(message, version), inherited=True)
 
-    def complete(self, batch: Sequence[tuple[Message, bool]], now: int) -> list[Message]:
+    def complete(
+        self, batch: Sequence[tuple[Message, bool]], now: int, change_only: str | None = None
+    ) -> list[Message]:
         """Turn messages, each with whether it is a partial update, into the complete records that the log stores.
 
-        Versions are inherited in the order of arrival, and the other fields in the order of the rule.
+        Versions are inherited in the order of arrival, and the other fields in the order of the rule. The field
+        ``change_only`` keeps its value unless another changes.
         """
         newest, barriers, ranked = self.find_winners(self.timeline), Counter(), []
         for index, (message, is_partial) in enumerate(batch):
@@ -273,6 +276,10 @@ class Model:
             if record.message.update:
                 base = current.value if current and not current.tombstone else {}
                 record = replace(record, message=replace(record.message, value=self.fill({**base, **record.value})))
+            if change_only and current and not (current.tombstone or record.tombstone):
+                kept = self.fill({**record.value, change_only: current.value.get(change_only)})
+                if kept == self.fill(current.value):
+                    record = replace(record, message=replace(record.message, value=kept))
             if self.beats(record, current):
                 rows[record.key] = record
             completed[index] = record.message

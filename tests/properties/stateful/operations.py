@@ -96,6 +96,22 @@ def update_partially(episode):
     send(episode, _append, episode.draw_batch(partial=True), partial=True, **options)
 
 
+@operation(1, when=lambda episode: episode.model.timeline)
+def append_with_change_only(episode):
+    """Send the live rows again under another name, among other records."""
+    model = episode.model
+    messages = episode.draw_batch()
+    for key, row in model.find_live(model.timeline).items():
+        repeated = replace(episode.draw_message(key, deletes=0), value=model.fill({**row.value, "name": "again"}))
+        messages.insert(episode.random.randint(0, len(messages)), repeated)
+    episode.note(str(encode(messages)))
+    episode.topic.configure({"change.only.columns": "name"})
+    episode.topic.append(encode(messages))
+    episode.topic.configure({"change.only.columns": ""})
+    for message in model.complete([(message, False) for message in messages], episode.clock(), change_only="name"):
+        model.append(message, episode.clock())
+
+
 @operation(6)
 def sync(episode):
     """Load a dump of the current rows, of which a share has changed or is missing."""
