@@ -67,6 +67,13 @@ def lowest(session: nox.Session) -> None:
 
 
 @nox.session
+def dbt(session: nox.Session) -> None:
+    """Run the guide's incremental model through dbt-spark, with dbt's telemetry off."""
+    session.install("--no-compile", "dbt-core~=1.10.0", "dbt-spark~=1.9.3", "-e", ".[local]")
+    session.run("python", "-m", "tests.compatibility.dbt_model", env=ENVIRONMENT)
+
+
+@nox.session
 def old_spark(session: nox.Session) -> None:
     """Check that Spark 3.5 gets the version error, from a command and from a job on a platform."""
     session.install("--no-compile", "pyspark==3.5.6", "-e", ".")
