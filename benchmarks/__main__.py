@@ -21,6 +21,7 @@ from benchmarks import (
     scale,
     scheduled,
     shortcuts,
+    transform,
     warm,
     wide,
     year,
@@ -42,6 +43,7 @@ def main() -> None:
             "autocdc",
             "shortcuts",
             "backlog",
+            "transform",
             "wide",
             "nested",
             "erasure",
@@ -86,6 +88,8 @@ def main() -> None:
     peer.add_argument("--sides", default=",".join(autocdc.SIDES), help="default %(default)s")
     paths = parser.add_argument_group("shortcuts (not part of all)")
     paths.add_argument("--workloads", default=",".join(shortcuts.WORKLOADS), help="default %(default)s")
+    functions = parser.add_argument_group("transform")
+    functions.add_argument("--comparisons", default=",".join(transform.COMPARISONS), help="default %(default)s")
     sizes = parser.add_argument_group("scale (not part of all)")
     sizes.add_argument("--million", type=float, default=100, help="million keys (default 100)")
     setups = parser.add_argument_group("warm")
@@ -157,6 +161,9 @@ def main() -> None:
         counts = [int(count) for count in options.files.split(",")]
         with ProcessPoolExecutor(1, multiprocessing.get_context("spawn")) as pool:
             pool.submit(backlog.main, options.kinds.split(","), counts, options.repeats or 3).result()
+    if options.what in ("transform", "all"):
+        with ProcessPoolExecutor(1, multiprocessing.get_context("spawn")) as pool:
+            pool.submit(transform.main, options.comparisons.split(","), options.repeats or 3).result()
     if options.what in ("wide", "all"):
         with ProcessPoolExecutor(1, multiprocessing.get_context("spawn")) as pool:
             pool.submit(wide.main, options.repeats or 3).result()

@@ -68,6 +68,11 @@ def test_partial_updates_after_an_adoption(spark, tmp_path, seed):
     play(Episode(spark, tmp_path, seed, keys=24), "append_natively merge adopt update_partially merge")
 
 
+@pytest.mark.long
+def test_transformed_files_among_other_loads(spark, tmp_path):
+    play(Episode(spark, tmp_path, 2, keys=12), "append_natively load_transformed_files merge revert")
+
+
 @pytest.mark.soak
 @pytest.mark.parametrize("worst", [False, True], ids=["default settings", "worst settings"])
 @pytest.mark.parametrize("seed", range(8))

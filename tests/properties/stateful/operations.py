@@ -22,6 +22,7 @@ from lakelog.api.operations.recovery.restore import LOG_NOT_RETURNED
 from lakelog.errors import ExpectedOffsetMismatch, InvalidRequest, LogIncomplete, OffsetOutOfRange, Refused
 from lakelog.log.loads import Appends
 from lakelog.model.mapping import RowMapping
+from lakelog.model.transform import Transform
 from lakelog.recovery.revert.dumps import list_dumps
 from lakelog.sources.adoption import take_over
 from lakelog.sources.files.directory import DirectorySource
@@ -501,6 +502,27 @@ def reload_file(episode):
     for row in read_new_records(episode):
         model.append(messages[row["key"]["id"]], episode.clock())
     assert {key: record.value for key, record in model.find_live(model.timeline).items()} == expected
+
+
+@operation(0.5)
+def load_transformed_files(episode):
+    """Load two files through a function that shuffles their rows, and moves them to the keys that they are for."""
+    model = episode.model
+    directory = episode.directory / episode.create_name("transformed")
+    directory.mkdir(parents=True)
+    messages = {key: episode.draw_message(key) for key in episode.keys if key not in model.erased_keys}
+    episode.note(f"{encode(list(messages.values()))}")
+    for part in range(2):
+        moved = [replace(message, key=key + 1000) for key, message in messages.items() if key % 2 == part]
+        (directory / f"{part}.ndjson").write_text("".join(f"{json.dumps(record)}\n" for record in encode(moved)))
+    transform = Transform(
+        lambda rows: rows.repartition(2).withColumn("id", rows["id"] - 1000), input_types={"id": "INT", **episode.types}
+    )
+    append_new_files(episode.topic, DirectorySource(str(directory), sync=False, transform=transform))
+    keys = [row["key"]["id"] for row in read_new_records(episode)]
+    assert_same("the set of transformed keys", keys, list(messages))
+    for key in keys:
+        model.append(messages[key], episode.clock())
 
 
 # ---- maintenance ----
