@@ -9,6 +9,9 @@ Some input mixes consumed and new rows, such as a whole table. There, only a new
 If the erasure has no version, all of the key's records there stay out, with the warning `MAY_BE_NEW`. That includes a
 key that is live again: its source may still have the erased values, even with a higher version than the live row.
 
+A Kafka source under a new name, or a streaming query, has no known position. If the erasure has no version either, a
+message is old if its timestamp precedes the erasure, again with that warning.
+
 Any other record, and any direct append, brings the key back with a warning. A source's later delete of the key is
 stored without the deleted row, which such a delete often carries.
 """
@@ -43,7 +46,7 @@ if TYPE_CHECKING:
 
 LIMIT_COLUMNS = (
     "e_key STRING, e_src STRING, e_is_live BOOLEAN, e_first_new BIGINT, e_versions STRING, e_mixed BOOLEAN,"
-    " e_uncertain BOOLEAN"
+    " e_uncertain BOOLEAN, e_new_from_ms BIGINT"
 )
 MAY_BE_NEW = (
     "Records that were left out as erased may be new: no version or position separates them from the erased values."
@@ -60,6 +63,7 @@ class _Limit(NamedTuple):
         versions: The JSON list of the versions that a record must exceed.
         is_mixed: A record without a version is old.
         is_uncertain: ``first_new`` is a precaution, and may also keep new records out.
+        new_from_ms: A message with an earlier timestamp is old.
     """
 
     digest: str
@@ -69,6 +73,7 @@ class _Limit(NamedTuple):
     versions: str = "[]"
     is_mixed: bool = False
     is_uncertain: bool = False
+    new_from_ms: int = 0
 
 
 @dataclass(frozen=True)
@@ -108,7 +113,8 @@ class ErasureRule:
             found = self._find_erased_keys(request.rows)
             if not found:
                 return request
-            limits = frames.create_local_frame(self.log.spark, LIMIT_COLUMNS, self._list_limits(found, source, is_dump))
+            listed = self._list_limits(found, source, is_dump=is_dump, has_offsets=request.offsets)
+            limits = frames.create_local_frame(self.log.spark, LIMIT_COLUMNS, listed)
             same = F.expr(f"e_key = {self._digest_sql} AND e_src = coalesce(src, '')")
             rows = frames.checkpoint_lazily(request.rows).join(F.broadcast(limits), same, "left")
             is_old = self._select_is_old()
@@ -157,7 +163,9 @@ class ErasureRule:
         live = known.filter("NOT tombstone").selectExpr(f"{self._digest_sql} AS digest")
         return {row["digest"] for row in self._filter_digests(live, digests).collect()}
 
-    def _list_limits(self, found: Sequence[Row], source: SourceInput | None, is_dump: bool) -> list[_Limit]:
+    def _list_limits(
+        self, found: Sequence[Row], source: SourceInput | None, *, is_dump: bool, has_offsets: bool
+    ) -> list[_Limit]:
         """Return the limits for the result of `_find_erased_keys`."""
         log = self.log
         live = self._find_live({row["own"] for row in found})
@@ -192,9 +200,22 @@ class ErasureRule:
             if not all(seen) and first_new < LONG_MAX:
                 first_new = LONG_MAX
                 is_uncertain = True
+            new_from_ms = 0
+            if has_offsets and not first_new and not all(last):
+                new_from_ms = max(item.at for item in erasures)
+                is_uncertain = True
             versions = json.dumps(list(filter(None, [*last, *seen])))
             limits.append(
-                _Limit(own, src, own in live, first_new, versions, is_mixed=bool(seen), is_uncertain=is_uncertain)
+                _Limit(
+                    own,
+                    src,
+                    own in live,
+                    first_new,
+                    versions,
+                    is_mixed=bool(seen),
+                    is_uncertain=is_uncertain,
+                    new_from_ms=new_from_ms,
+                )
             )
         return limits
 
@@ -206,6 +227,7 @@ class ErasureRule:
         # A key that was appended again with a low version can still be deleted.
         is_not_newer &= ~(F.col("e_is_live") & _select_is_delete())
         is_old = F.expr("coalesce(line, 0) < e_first_new") | is_not_newer
+        is_old |= F.unix_millis("timestamp").between(0, F.col("e_new_from_ms") - 1)
         return is_old.eqNullSafe(True) & ~is_file_problem().eqNullSafe(True)
 
     def _empty_deletes(self, rows: DataFrame) -> DataFrame:

@@ -13,6 +13,7 @@ from lakelog.model.names import TableRef, quote_schema
 from lakelog.model.spark_functions import F
 from lakelog.storage import history, table_properties
 from lakelog.storage.errors import get_condition, is_unsupported, translate_errors
+from lakelog.storage.reader import open_table
 
 if TYPE_CHECKING:
     from pyspark.sql import SparkSession
@@ -21,6 +22,9 @@ if TYPE_CHECKING:
 IN_CATALOG = "which a catalog manages"
 COLUMN_MAPPING = "which uses column mapping"
 HAS_FEED = "which has a change data feed"
+MAPPING_MODE = "delta.columnMapping.mode"
+FEED = "delta.enableChangeDataFeed"
+CHECKPOINT_POLICY = "delta.checkpointPolicy"
 
 
 @dataclass(frozen=True)
@@ -34,9 +38,10 @@ class OldFiles:
 def describe_old_files(spark: SparkSession, table: TableRef) -> tuple[OldFiles, OldFiles]:
     """Describe a table's removed data files and its commit files."""
     stored = table_properties.read(spark, table) or {}
-    obstacle = _find_common_obstacle(table, stored)
-    has_feed = stored.get("delta.enableChangeDataFeed", "").lower() == "true"
-    has_sidecars = stored.get("delta.checkpointPolicy", "").lower() == "v2"
+    former = _list_former_features(spark, table)
+    obstacle = _find_common_obstacle(table, stored) or (COLUMN_MAPPING if MAPPING_MODE in former else "")
+    has_feed = stored.get(FEED, "").lower() == "true" or FEED in former
+    has_sidecars = stored.get(CHECKPOINT_POLICY, "").lower() == "v2" or CHECKPOINT_POLICY in former
     return (
         OldFiles(
             parse_delta_interval_ms(stored.get("delta.deletedFileRetentionDuration", "1 week")) or 0,
@@ -49,11 +54,20 @@ def describe_old_files(spark: SparkSession, table: TableRef) -> tuple[OldFiles, 
     )
 
 
+def _list_former_features(spark: SparkSession, table: TableRef) -> set[str]:
+    """Return the features that a commit in the history has turned on or off. The files that they wrote may remain."""
+    if table.path is None:
+        return set()
+    commits = open_table(spark, table).aged_history()
+    changes = " ".join(str(row["operationParameters"]) for row in commits if "PROPERTIES" in (row["operation"] or ""))
+    return {name for name in (MAPPING_MODE, FEED, CHECKPOINT_POLICY) if name.lower() in changes.lower()}
+
+
 def _find_common_obstacle(table: TableRef, stored: Mapping[str, str]) -> str:
     if table.path is None:
         return IN_CATALOG
     # The files then have generated column names.
-    return COLUMN_MAPPING if stored.get("delta.columnMapping.mode", "none").lower() != "none" else ""
+    return COLUMN_MAPPING if stored.get(MAPPING_MODE, "none").lower() != "none" else ""
 
 
 def count_matching_files(spark: SparkSession, folder: str, schema: StructType, condition: str) -> int:

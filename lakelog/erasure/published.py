@@ -16,6 +16,7 @@ from lakelog.erasure.old_files import (
     count_matching_files,
     describe_old_files,
 )
+from lakelog.errors import LakelogError
 from lakelog.latest.erasure.erased import build_is_listed_sql, build_key_digest_sql, purge_deleted_rows
 from lakelog.metadata.tail import read_log_end
 from lakelog.model.log_state import ERASE, Intent
@@ -89,6 +90,22 @@ def describe_unreached(log: TopicLog) -> list[Holder]:
         return []
     place = f"the published table {table}, which belongs to the lake at {other.root}: not searched"
     return [Holder(place, None, None, "Erase the key in that lake. After a move, publish, and run erase again.")]
+
+
+def describe_former(log: TopicLog, digests: Collection[str]) -> list[Holder]:
+    """Name the former published tables that have one of the keys. They are the user's now, and stay as they are."""
+    from pyspark.errors import AnalysisException
+
+    held = []
+    for table in ownership.list_former_tables(log):
+        place = f"the former published table {table}"
+        try:
+            if count_rows(log, table, digests):
+                held.append(Holder(place, None, None, "Drop that table, or delete the rows there and run VACUUM."))
+        except (LakelogError, AnalysisException):
+            # Its key columns may have changed since.
+            held.append(Holder(f"{place}: not searched", None, None, "Drop or move that table."))
+    return held
 
 
 def purge(log: TopicLog) -> list[str]:

@@ -211,6 +211,7 @@ def find_places(log: TopicLog, search: Search, *, now: int) -> Places:
             places.held.append(Holder(f"the published table {owned}", None, None, PUBLISHED_REMEDY))
         add_data(f"old files and change files of {owned}", data, published.count_files(log, owned, target.digests))
         add_commits(owned, commit_log, None)
+    places.held += published.describe_former(log, target.digests)
     places.held += [
         Holder(f"the table {table}, a copy of a snapshot", files.get(name, commits.get(name)), None, COPIES_REMEDY)
         for name, table in copies.items()

@@ -18,7 +18,7 @@ from lakelog.model.topic_log import TopicLog
 from lakelog.publishing import columns, copies
 from lakelog.publishing.copies import OtherLake
 from lakelog.publishing.state import Cursor, TableState, describe_commit, read_state
-from lakelog.publishing.target import SETTING, TIME_SETTING, locate
+from lakelog.publishing.target import SETTING, TIME_SETTING, is_same, locate, resolve
 from lakelog.storage import table_properties, tables
 from lakelog.storage.deltars.table import Table
 from lakelog.storage.home import Relation
@@ -34,6 +34,8 @@ PREDECESSORS = f"{PREFIX}topic.predecessors"
 FORMER_COLUMNS = f"{PREFIX}topic.former.columns"
 # The new names of those that were renamed, as a JSON object.
 RENAMED_COLUMNS = f"{PREFIX}topic.renamed.columns"
+# The tables that the topic published to before the recorded one, as a JSON list. An erasure searches them.
+FORMER_TABLES = f"{PREFIX}topic.former.tables"
 NOT_MANAGED = "TABLE_NOT_MANAGED"
 TABLE_CHANGED = "PUBLISHED_TABLE_CHANGED"
 
@@ -139,6 +141,7 @@ def build_succession(log: TopicLog, renamed: Mapping[str, str]) -> dict[str, str
     return {
         OWNED_TABLE: stored.get(OWNED_TABLE),
         PUBLISHER: stored.get(PUBLISHER),
+        FORMER_TABLES: stored.get(FORMER_TABLES),
         PREDECESSORS: " ".join([log.uuid, *stored.get(PREDECESSORS, "").split()]),
         FORMER_COLUMNS: json.dumps(sorted(former)),
         RENAMED_COLUMNS: json.dumps({**earlier, **renamed}),
@@ -158,6 +161,33 @@ def find_owned(log: TopicLog) -> TableRef | None:
     if table is None or state is None or not is_owned(log, table, state):
         return None
     return None if find_other_lake(log, table, state) else table
+
+
+def list_former_tables(log: TopicLog) -> list[TableRef]:
+    """Return the tables that ``publish.table`` no longer names, and that no other topic has taken over."""
+    stored = _read_properties(log)
+    if OWNED_TABLE not in stored:
+        return []
+    former: list[TableRef] = []
+    # The table beside the topic is never recorded.
+    for setting in ("true", *_list_recorded_tables(stored)):
+        table = resolve(log.spark, log.root, log.name, setting)
+        if table is None or any(is_same(table, other) for other in (locate(log), *former)):
+            continue
+        state = read_state(log, table)
+        if state is None or state.never_published:
+            continue
+        origin = state.cursor.origin if state.cursor else None
+        is_ours = state.cursor is None or is_owned(log, table, state)
+        if is_ours and (origin is None or origin["root"] == log.root):
+            former.append(table)
+    return former
+
+
+def _list_recorded_tables(stored: Mapping[str, str]) -> list[str]:
+    last = _parse_publisher(stored)
+    newest = [last.origin["table"]] if last and last.origin else []
+    return sorted({*json.loads(stored.get(FORMER_TABLES, "[]")), *newest})
 
 
 def find_other_lake(log: TopicLog, table: TableRef, state: TableState | None) -> OtherLake | None:
@@ -198,6 +228,8 @@ def record(log: TopicLog, table_id: str, cursor: Cursor) -> None:
     origin = last.origin if last and copies.is_same_origin(last.origin, cursor.origin) else cursor.origin
     publisher = Publisher(cursor.uuid, [*former, cursor.time_column], origin)
     changes = {OWNED_TABLE: table_id, PUBLISHER: json.dumps(publisher._asdict())}
+    if last and last.origin and last.origin != origin:
+        changes[FORMER_TABLES] = json.dumps(_list_recorded_tables(_read_properties(log)))
     if not changes.items() <= _read_properties(log).items():
         with small_statement(log.spark):
             retry_on_conflict(log.name, lambda: table_properties.change(log.spark, log.table, changes))

@@ -106,6 +106,7 @@ def test_deletion_vectors_and_long_retention_in_a_catalog(spark, tmp_path, clock
 def test_features_that_hide_keys_from_a_search(monkeypatch, properties, searchable):
     stored = {**properties, "delta.logRetentionDuration": "INTERVAL 2 WEEKS 1.5 seconds 7 milliseconds"}
     monkeypatch.setattr(table_properties, "read", lambda spark, table: stored)
+    monkeypatch.setattr(old_files, "_list_former_features", lambda spark, table: set())
     described = old_files.describe_old_files(None, TableRef(path="/t"))
     assert [not files.obstacle for files in described] == searchable
     assert [files.retention_ms for files in described] == [7 * DAY, 14 * DAY + 1507]

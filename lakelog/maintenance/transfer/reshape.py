@@ -11,7 +11,7 @@ from lakelog.errors import NOTHING_WRITTEN, InvalidRecords, InvalidRequest
 from lakelog.ingest.inputs.tabular import flatten_type, flatten_types
 from lakelog.ingest.values.conversion import convert_column
 from lakelog.ingest.values.texts import is_number
-from lakelog.model.mapping import RowMapping, find_references, parse_rename
+from lakelog.model.mapping import RowMapping, find_references, parse_output_name, parse_rename
 from lakelog.model.names import format_json_key, quote_identifier
 from lakelog.model.problems import drop_kind
 from lakelog.model.records import (
@@ -44,6 +44,15 @@ class Reshaping:
     mapping: RowMapping
     key: str | None
     value: str | None
+
+    def keeps_key(self, old: TopicLog, new: TopicLog) -> bool:
+        """Return whether the new key has the old key's columns, perhaps renamed, with the same values."""
+        renames = self.trace_renames(old)
+        names = set(flatten_type("key", new.types.key))
+        if names != {renames.get(name) for name in flatten_type("key", old.types.key)}:
+            return False
+        computed = {parse_output_name(item).lower() for item in self.mapping.computed}
+        return computed.isdisjoint(map(str.lower, names))
 
     def trace_renames(self, old: TopicLog) -> dict[str, str]:
         """Map each old column that is kept or merely renamed to its new name."""

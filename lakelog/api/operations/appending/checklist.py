@@ -17,8 +17,10 @@ from lakelog.checks.key_updates import flag_unknown_keys
 from lakelog.checks.known_keys import read_rows_at
 from lakelog.checks.partial import NO_RULES, complete_records
 from lakelog.checks.skipped_rows import flag_skipped_rows
+from lakelog.checks.split_keys import find_split_keys
 from lakelog.errors import build_needs_spark_error
 from lakelog.ingest.inputs.tabular import IS_UPDATE
+from lakelog.ingest.messages.kafka import KafkaRecords
 from lakelog.ingest.request import Request
 from lakelog.ingest.staging import hazards
 from lakelog.ingest.staging.spark import Batch
@@ -262,6 +264,20 @@ REVIVED_KEYS = Check(
     name="revived_keys", applies=_guards_deleted_keys, on_batch=_flag_revivals, natively=_leave_barriers_to_spark
 )
 
+
+def _may_split_keys(attempt: Attempt) -> bool:
+    opened = attempt.input.opened
+    keeps_partitions = isinstance(opened, KafkaRecords) and opened.partitioned
+    return keeps_partitions and attempt.log.partitions > 1 and attempt.log.config.text(hazards.SETTING) != "ignore"
+
+
+# Warns if a stream that keeps Kafka's partitions has one key in two of them.
+SPLIT_KEYS = Check(
+    name="split_keys",
+    applies=_may_split_keys,
+    on_batch=lambda attempt, batch: find_split_keys(attempt.log, batch, attempt.end),
+)
+
 CHECKS = Checklist(
     (
         ERASED_KEYS,
@@ -275,6 +291,7 @@ CHECKS = Checklist(
         OLDER_RECORDS,
         ERASED_IN_DUMP,
         REVIVED_KEYS,
+        SPLIT_KEYS,
     )
 )
 # For rows that state what the table is to hold: a dump, an adopted table's own rows, or requeued records. The skipped

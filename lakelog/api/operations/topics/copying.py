@@ -16,6 +16,7 @@ from lakelog.api.operations.topics.lifecycle import validate_partitions
 from lakelog.api.topic import Topic
 from lakelog.checks import redelivery, revivals
 from lakelog.errors import NOTHING_WRITTEN, GateFailed, InvalidConfig, InvalidRequest, Refused, extend_message
+from lakelog.latest.erasure.erased_keys import count_erased
 from lakelog.log.loads import Appends
 from lakelog.maintenance import create
 from lakelog.maintenance.transfer import copy, reshape
@@ -95,7 +96,7 @@ def copy_topic(
         create.complete(topic.log, now=context.clock(), unmerged=True)
         topic.merge()
         context.table.register_topic(name, topic.uuid)
-    for warning in _list_warnings(old, topic._context):
+    for warning in _list_warnings(old, topic._context, reshaping):
         warn(warning, subject=old_name)
     if take_published:
         version = _require_audited_rows(old, topic._context, audited)
@@ -218,7 +219,7 @@ def _carry_comments(old: TopicContext, reshaping: Reshaping) -> dict[str, str]:
     return comments | frames.parse_comments(old.spark, key=reshaping.key, value=reshaping.value)
 
 
-def _list_warnings(old: TopicContext, new: TopicContext) -> list[str]:
+def _list_warnings(old: TopicContext, new: TopicContext, reshaping: Reshaping) -> list[str]:
     """Describe what the old topic has and its copy lacks."""
     found = []
     if json.loads(new.properties[COPIED])["end"] != _describe_end(old.read_end()):
@@ -236,6 +237,11 @@ def _list_warnings(old: TopicContext, new: TopicContext) -> list[str]:
         folder = old.config.text("quality.suites").rstrip("/")
         found.append(
             f"its quality suites do not apply to {new.name}. Copy {', '.join(lacking)} to {folder}/{new.name}."
+        )
+    if not reshaping.keeps_key(old.log, new.log) and (count := count_erased(old.log, old.properties)):
+        found.append(
+            f"it has {format_count(count, 'erased key')}, which {new.name} may not recognize under its new key. Erase"
+            " them there too, before its sources load old input."
         )
     return found
 
