@@ -6,7 +6,7 @@ The result consists of ordinary records and tombstones, so merges, cleaning and 
 from __future__ import annotations
 
 from dataclasses import replace
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, NamedTuple
 
 from lakelog.errors import NOTHING_WRITTEN, InvalidConfig
 from lakelog.ingest.request import Request
@@ -20,6 +20,7 @@ from lakelog.log.origins import (
     follow_origins,
     read_header_sql,
 )
+from lakelog.log.unloaded_keys import find_unreadable_keys, read_unloaded
 from lakelog.metadata.tail import read_log_end
 from lakelog.model.changes import (
     CHANGE,
@@ -67,6 +68,20 @@ REPEATED_INSERTS = (
     "The messages insert keys that the topic already has. The table was probably truncated or recreated, which Maxwell"
     " does not report, so its other old rows are still live. Sync a full dump of the table to delete them."
 )
+SPARED_KEYS = "Keys that the snapshot did not load keep their old rows, because they have a quarantined message."
+DELETED_KEYS = (
+    "Deleted the keys that the snapshot lacks. If another Kafka partition is behind, its keys return when their rows"
+    " arrive."
+)
+
+
+class _EndedSnapshots(NamedTuple):
+    """The rows of a batch without its end markers, and how many of the missing keys were deleted and spared."""
+
+    rows: DataFrame
+    hazards: tuple[Hazard, ...] = ()
+    deleted: int = 0
+    spared: int = 0
 
 
 def resolve_changes(log: TopicLog, request: Request) -> Request:
@@ -100,14 +115,20 @@ def resolve_changes(log: TopicLog, request: Request) -> Request:
         request = follow_origins(log, request, summary, _find_lost_change)
         rows = request.rows
         hazards = request.hazards
+        warnings = dict(request.warnings)
         # Among combined tables, a TRUNCATE or a snapshot concerns only the keys that were last changed in its table.
         scope = TABLE_SQL if combines_tables(summary) else "''"
         if SNAPSHOT_END in events:
             rows = frames.checkpoint_lazily(rows)
             deletes = summary.settings.get("snapshot.missing.keys") == "delete"
             is_first_load = CHANGE not in events and not any(read_log_end(log).ends().values())
-            rows, missing = _end_snapshots(log, rows, scope, deletes=deletes, is_first_load=is_first_load)
-            hazards += tuple(missing)
+            ended = _end_snapshots(log, rows, scope, deletes=deletes, is_first_load=is_first_load)
+            rows = ended.rows
+            hazards += ended.hazards
+            if ended.spared:
+                warnings[SPARED_KEYS] = ended.spared
+            if ended.deleted and request.offsets:
+                warnings[DELETED_KEYS] = ended.deleted
         if rule.strategy == "column" and rule.barriers and DELETE in events:
             rows = _clear_delete_versions(log, rows)
         if by_position and REKEYED in events:
@@ -121,7 +142,7 @@ def resolve_changes(log: TopicLog, request: Request) -> Request:
             rows = _truncate_by_arrival(log, frames.checkpoint_lazily(rows), scope)
         if TRUNCATING in events:
             rows = _apply_truncates(log, frames.checkpoint_lazily(rows), scope, has_truncate=TRUNCATE in events)
-        warnings = {**request.warnings, **dict.fromkeys(list_ordering_warnings(rule, events), 0)}
+        warnings |= dict.fromkeys(list_ordering_warnings(rule, events), 0)
         if INSERTED in events and log.config.text(hazard_policy.SETTING) != "ignore":
             rows = frames.checkpoint_lazily(rows)
             warnings |= _find_repeated_inserts(log, rows)
@@ -319,7 +340,7 @@ def _set_positions(rows: DataFrame, condition: str, position: str) -> DataFrame:
 
 def _end_snapshots(
     log: TopicLog, rows: DataFrame, scope: str, *, deletes: bool, is_first_load: bool
-) -> tuple[DataFrame, list[Hazard]]:
+) -> _EndedSnapshots:
     """Find the live keys that a full snapshot lacks, and either add tombstones for them or return a hazard.
 
     The last row of a snapshot can overtake others in a different Kafka partition. Those rows then take the rank of
@@ -334,27 +355,38 @@ def _end_snapshots(
     ends = rows.filter(is_end).groupBy(F.expr(scope).alias("scope")).agg(F.expr(f"max({end}) AS marker"))
     rows = rows.filter(f"NOT ({is_end})").withColumn("row_order", F.monotonically_increasing_id())
     if is_first_load:
-        return rows, []
+        return _EndedSnapshots(rows)
     # A transaction that was open during the snapshot can have a lower position, but it is read after the snapshot.
     missing = frames.checkpoint_lazily(
         _summarize_keys(_read_history(log, rows), scope)
         .join(F.broadcast(ends.select("scope", "marker.*")), "scope")
         .filter("NOT deleted AND rank < cutoff AND NOT coalesce(read_at >= cutoff OR seen_at > cutoff_time, false)")
     )
+    absent = missing.count()
+    if not absent:
+        return _EndedSnapshots(rows)
+    unloaded = read_unloaded(log, rows)
+    # A message from before the snapshot does not show that its key still exists. Invalid ones have no position.
+    position = f"coalesce({read_header_sql(SNAPSHOT_HEADER)}, {read_header_sql(POSITION_HEADER)})"
+    held = unloaded.selectExpr("key AS held_key", f"{position} AS held_at")
+    is_held = F.expr("key = held_key AND coalesce(held_at >= cutoff, true)")
+    missing = frames.checkpoint_lazily(missing.join(held, is_held, "left_anti"))
     count = missing.count()
+    ended = _EndedSnapshots(rows, spared=absent - count)
     if not count:
-        return rows, []
-    if deletes:
-        headers = [build_header_sql(POSITION_HEADER, "position"), build_header_sql(SEEN_HEADER, "cutoff_time")]
-        return _add_tombstones(log, rows, missing, headers, "NULL"), []
-    return rows, [
-        Hazard(
+        return ended
+    if not deletes:
+        hazard = Hazard(
             f"A full snapshot has ended without {format_count(count, 'key')} that the topic has. If the source deleted"
             " those rows while no changes were captured, load the snapshot with the decode option"
             " snapshot.missing.keys=delete. If the snapshot covers only some rows, set the option to keep.",
             kind=SNAPSHOT_LACKS_KEYS,
         )
-    ]
+        return ended._replace(hazards=(hazard,))
+    if doubt := find_unreadable_keys(log, unloaded, count):
+        return ended._replace(hazards=(doubt,))
+    headers = [build_header_sql(POSITION_HEADER, "position"), build_header_sql(SEEN_HEADER, "cutoff_time")]
+    return ended._replace(rows=_add_tombstones(log, rows, missing, headers, "NULL"), deleted=count)
 
 
 def _summarize_keys(history: DataFrame, scope: str) -> DataFrame:

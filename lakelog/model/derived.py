@@ -15,6 +15,7 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING
 
+from lakelog.model.changes import TRUNCATE_HEADER
 from lakelog.model.records import HEADERS
 from lakelog.model.spark_functions import F
 
@@ -31,8 +32,10 @@ CLOCK = "clock"
 CONFIRMED = "confirmed"
 HAS_DERIVED_VERSION = f"coalesce(exists(headers, header -> header.key = '{VERSION}'), false)"
 # What remains of a tombstone's headers when only its version is remembered. A later dump needs the version's origin.
+# A delete that was made from a TRUNCATE has only lakelog's headers, which keep older changes of any key out.
 REMEMBERED_HEADERS = (
-    f"CASE WHEN exists({{0}}, header -> header.key = '{VERSION}')"
+    f"CASE WHEN exists({{0}}, header -> header.key = '{TRUNCATE_HEADER}') THEN {{0}}"
+    f" WHEN exists({{0}}, header -> header.key = '{VERSION}')"
     f" THEN filter({{0}}, header -> header.key = '{VERSION}') END"
 )
 

@@ -49,6 +49,7 @@ UNORDERED_ROWS = "unordered_rows"
 UNORDERED_PARTITIONS = "unordered_partitions"
 MISSING_KEYS = "missing_keys"
 SNAPSHOT_LACKS_KEYS = "snapshot_lacks_keys"
+UNREADABLE_KEYS = "unreadable_keys"
 RESTARTED_POSITIONS = "restarted_positions"
 INHERITED_VALUES = "inherited_values"
 KEY_HAZARDS = (
@@ -59,6 +60,7 @@ KEY_HAZARDS = (
     UNORDERED_PARTITIONS,
     MISSING_KEYS,
     SNAPSHOT_LACKS_KEYS,
+    UNREADABLE_KEYS,
     RESTARTED_POSITIONS,
     INHERITED_VALUES,
 )

@@ -19,7 +19,10 @@ MISMATCH_PREFIX = f"{MISMATCH}\t"
 # A record has a field that the topic lacks, or lacks its key.
 WRONG_FIELDS = "field_mismatch"
 WRONG_FIELDS_PREFIX = f"{WRONG_FIELDS}\t"
-KINDS = (MISMATCH, WRONG_FIELDS)
+# A message changes a whole table, so the records after it would be wrong if it were quarantined.
+WHOLE_TABLE = "whole_table"
+WHOLE_TABLE_PREFIX = f"{WHOLE_TABLE}\t"
+KINDS = (MISMATCH, WRONG_FIELDS, WHOLE_TABLE)
 
 
 def split_problem(problem: str) -> dict[str, str]:

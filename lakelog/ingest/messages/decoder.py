@@ -17,7 +17,7 @@ from lakelog.ingest.messages.rows import RowConverter
 from lakelog.ingest.messages.tables import format_origin
 from lakelog.ingest.messages.values import InvalidMessage, MismatchedFields, MismatchedValue
 from lakelog.model.changes import CHANGE, DELETE, SKIPPED, SNAPSHOT, SNAPSHOT_END, TOMBSTONE, TRUNCATE
-from lakelog.model.problems import MISMATCH_PREFIX, WRONG_FIELDS_PREFIX
+from lakelog.model.problems import MISMATCH_PREFIX, WHOLE_TABLE_PREFIX, WRONG_FIELDS_PREFIX
 
 if TYPE_CHECKING:
     import pyarrow
@@ -72,7 +72,8 @@ class RecordDecoder:
     def decode(self, key: bytes | None, value: bytes | None, problem: str | None = None) -> list[Record]:
         """Decode one message. Never raises for bad input; ``problem`` is an error from reading its wire format.
 
-        A message with an invalid row becomes a single invalid record, so that it is quarantined as a whole.
+        A message with an invalid row becomes a single invalid record, so that it is quarantined as a whole. That
+        record keeps its key if possible, so that the key does not count as missing from the source.
         """
         records: list[Record] = []
         events: Sequence[ChangeEvent] = ()
@@ -88,16 +89,32 @@ class RecordDecoder:
                     " topic that is not a mirror"
                 )
         except (InvalidMessage, RecursionError) as error:
+            known_key = self._salvage_key(key, events)
             self._warnings.clear()
             self._last_delete = None
             origin = self._origin if events else None
             reason = str(error).encode(errors="backslashreplace").decode()
-            if isinstance(error, MismatchedValue):
+            if any(event.operation == TRUNCATE for event in events):
+                reason = WHOLE_TABLE_PREFIX + reason
+            elif isinstance(error, MismatchedValue):
                 reason = MISMATCH_PREFIX + reason
             elif isinstance(error, MismatchedFields):
                 reason = WRONG_FIELDS_PREFIX + reason
-            return [(CHANGE, None, *NO_VALUE, origin, None, None, None, None, reason, None)]
+            records = [(CHANGE, known_key, *NO_VALUE, origin, None, None, None, None, reason, None)]
+            if events and events[-1].operation == SNAPSHOT_END:
+                with contextlib.suppress(InvalidMessage):
+                    self.add_event(events[-1], records)
         return records
+
+    def _salvage_key(self, key: bytes | None, events: Sequence[ChangeEvent]) -> Any:
+        """Return the key of an invalid message, or None if that is unreadable too or the message has several rows."""
+        with contextlib.suppress(InvalidMessage, RecursionError):
+            if not events and key is not None:
+                events = self._reader.read(key, None)
+            rows = [event for event in events if event.operation in (CHANGE, SNAPSHOT, DELETE, TOMBSTONE)]
+            if len(rows) == 1:
+                return self._rows.convert_key(rows[0])
+        return None
 
     def add_event(self, event: ChangeEvent, records: list[Record]) -> None:
         """Add the records of an event to a list, or raise `InvalidMessage`."""

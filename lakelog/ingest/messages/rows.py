@@ -130,6 +130,10 @@ class RowConverter:
         except UnavailableValue:
             return key, None
 
+    def convert_key(self, event: ChangeEvent) -> Any:
+        """Return only the key of an event, whose row may be invalid."""
+        return self._convert_key(event, event.key, self._respell(event.row))
+
     def _respell(self, row: Any) -> Any:
         if type(row) is not dict:
             return row

@@ -12,6 +12,7 @@ from lakelog.ingest.staging.hazards import list_masks
 from lakelog.ingest.staging.numbering import Group
 from lakelog.ingest.staging.row_hazards import list_suspects
 from lakelog.model.expected_offsets import UNCONDITIONAL
+from lakelog.model.problems import WHOLE_TABLE_PREFIX
 from lakelog.model.records import build_constant
 from lakelog.model.row_rules import RowRules
 from lakelog.model.spark_functions import F
@@ -72,8 +73,9 @@ def count_warnings(rows: DataFrame, groups: list[Row]) -> dict[str, int]:
 
 
 def is_file_problem() -> Column:
-    """Test whether a record's problem also makes the rest of its file unreadable."""
-    return F.col("problem").startswith(f"{REST_OF_FILE}\t")
+    """Test whether a record's problem concerns other records too: the rest of its file, or its whole table."""
+    problem = F.col("problem")
+    return problem.startswith(f"{REST_OF_FILE}\t") | problem.startswith(f"INVALID_RECORD\t{WHOLE_TABLE_PREFIX}")
 
 
 def require_each_file_once(groups: list[Row], positions: Mapping[Group, tuple[int, int, int]]) -> None:

@@ -10,7 +10,7 @@ from typing import TYPE_CHECKING, Any
 from lakelog.errors import NOTHING_WRITTEN, InvalidRequest
 from lakelog.ingest.files.file_order import format_file_path
 from lakelog.ingest.inputs.opening import ORDER
-from lakelog.ingest.request import Request, list_warning_columns
+from lakelog.ingest.request import REST_OF_FILE, Request, list_warning_columns
 from lakelog.ingest.staging import screening
 from lakelog.ingest.staging.groups import (
     BARRIER,
@@ -283,14 +283,15 @@ def _require_valid(
 ) -> None:
     """Raise `InvalidRecords` if any record has a problem.
 
-    With ``of_files``, only problems that make the rest of a file unreadable count; the others are quarantined.
+    With ``of_files``, only problems that concern other records too count; the others are quarantined.
     """
     count = sum(row["of_files" if of_files else "problems"] for row in groups)
     if count:
         problems = rows.filter(is_file_problem() if of_files else F.col("problem").isNotNull())
         names = [row["name"] for row in problems.selectExpr(f"{screening.PROBLEM_NAME} AS name").distinct().collect()]
         entries = list_problems(problems, request, positions, listed)
-        raise summarize_problems(entries, names, count, UNREADABLE_REMEDY if of_files else "")
+        is_unreadable = of_files and REST_OF_FILE in names
+        raise summarize_problems(entries, names, count, UNREADABLE_REMEDY if is_unreadable else "")
 
 
 def summarize_rows(rows: DataFrame, now: int) -> Batch:

@@ -6,7 +6,7 @@ This happens before the new messages are appended. If the run fails, the next on
 from __future__ import annotations
 
 from dataclasses import dataclass, field
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, NamedTuple
 
 from lakelog.api.operations.appending.sync import sync_rows
 from lakelog.errors import NOTHING_WRITTEN, InvalidRequest, Refused
@@ -17,6 +17,7 @@ from lakelog.ingest.request import Request
 from lakelog.ingest.transforms.applying import open_records
 from lakelog.latest.fresh import read_fresh_rows, read_topic_state
 from lakelog.log.loads import Appends
+from lakelog.log.unloaded_keys import find_unreadable_keys
 from lakelog.model.hazards import Hazard, apply_policy
 from lakelog.model.hints import command_hint, locate_source_option
 from lakelog.model.input_settings import MISSING_KEYS
@@ -47,6 +48,13 @@ class Resynced:
     warnings: dict[str, int] = field(default_factory=dict)
 
 
+class _Missing(NamedTuple):
+    """The ``partition`` and ``offset`` of the live rows that Kafka lacks, and the ``key`` of its invalid messages."""
+
+    rows: DataFrame
+    invalid: DataFrame | None = None
+
+
 def resync(
     topic: Topic, source: KafkaSettings, connection: Connection, decoding: Decoding, cleanup: Cleanup | None
 ) -> Resynced:
@@ -56,7 +64,8 @@ def resync(
 
     Raises:
         Refused: Keys are missing, and lost tombstones are the likely cause (SOURCE_TRUNCATED).
-        InvalidRequest: Keys are missing and the topic rejects hazards, or a mirror is to delete them.
+        InvalidRequest: Keys are missing and the topic rejects hazards, a mirror is to delete them, or a message's
+            key cannot be read.
 
     Cost: The whole Kafka topic is read and decoded, and joined with the keys of the latest table.
     """
@@ -67,7 +76,7 @@ def resync(
             effect=NOTHING_WRITTEN,
             fix="Mirror the source into a new topic.",
         )
-    missing = _find_missing_rows(topic, source, connection, decoding)
+    missing, invalid = _find_missing_rows(topic, source, connection, decoding)
     with kafka_reader.translate_errors(connection), translate_mapping_errors(source.mapping):
         count = missing.count()
     if not count:
@@ -76,6 +85,9 @@ def resync(
     is_only_compacted = cleanup is not None and cleanup.policy == "compact"
     is_certain = is_only_compacted and _are_loaded_from(topic, source, missing)
     if source.resync or (deletes and is_certain):
+        # A warning would not do, because later runs do not look for these keys again.
+        if invalid is not None and (doubt := find_unreadable_keys(topic, invalid, count)):
+            raise InvalidRequest(str(doubt), effect=NOTHING_WRITTEN, fix=doubt.fix, hazards=[str(doubt)])
         return Resynced(deletes=_delete_rows(topic, missing))
     problem = (
         f"{source} no longer has {format_count(count, 'key')} that the topic has. Kafka may have removed their"
@@ -99,18 +111,21 @@ def resync(
     return Resynced(warnings=apply_policy(topic, {hazard: 0}))
 
 
-def _find_missing_rows(topic: Topic, source: KafkaSettings, connection: Connection, decoding: Decoding) -> DataFrame:
-    """Return the ``partition`` and ``offset`` of each live row whose key is in no message, not even a tombstone."""
+def _find_missing_rows(topic: Topic, source: KafkaSettings, connection: Connection, decoding: Decoding) -> _Missing:
+    """Find the live rows whose key is in no message, not even a tombstone or an invalid one."""
     # The rows are pinned first, so that Kafka is read at least as far as any of them came from.
     rows = read_fresh_rows(topic.log, read_topic_state(topic.log)).filter("NOT tombstone AND key IS NOT NULL")
     ends = kafka_reader.fetch_end_offsets(topic.spark, connection)
     spans = {(connection.topic, index): (kafka_reader.EARLIEST, end) for index, end in ends.items() if end}
+    invalid = None
     if spans:
         with kafka_reader.translate_errors(connection), translate_mapping_errors(source.mapping):
             messages = kafka_reader.read_remaining(topic.spark, connection, spans)
             records = decode_messages(topic, messages, decoding, source, only_keys=True)
+            records = frames.checkpoint_lazily(records.select("key", "problem"))
+        invalid = records.filter("problem IS NOT NULL")
         rows = rows.join(records.select("key"), "key", "left_anti")
-    return frames.checkpoint_lazily(rows.select("partition", "offset"))
+    return _Missing(frames.checkpoint_lazily(rows.select("partition", "offset")), invalid)
 
 
 def _are_loaded_from(topic: Topic, source: KafkaSettings, rows: DataFrame) -> bool:

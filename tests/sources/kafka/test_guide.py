@@ -11,7 +11,7 @@ from types import SimpleNamespace
 
 import pytest
 
-from lakelog import Refused
+from lakelog import InvalidRequest, Refused
 from lakelog.model.mapping import RowMapping
 from lakelog.model.text import command_line_hints
 from lakelog.sources.databases.kafka_feed import KafkaFeed
@@ -85,6 +85,22 @@ def test_lost_tombstones_stop_the_source_until_it_is_resynchronized(lake, broker
     result = cli(re.search("`lakelog (.*?)`", str(refused.value))[1])
     assert result.code == 0, result.err
     assert read_rows(topic) == [("a", 1), ("d", 2)]
+
+
+def test_resync_spares_the_key_of_an_invalid_message(lake, broker):
+    create(broker, "invalid")
+    produce(broker, "invalid", [Message(0, b"a", b"{cut", 1), *build_messages("b", "many"), Message(0, None, b"{", 1)])
+    topic = lake.create_topic("t", key="id STRING", value="total INT", config={"quality.on.failure": "quarantine"})
+    topic.append([{"id": key, "total": 1} for key in "abc"])
+    decode = {"value": "json", "key.column": "id", "key.identifies.row": "true"}
+    source = KafkaSource(
+        "invalid", broker.address, decode=decode, resync=True, mapping=RowMapping.of(where="total > 0")
+    )
+    with pytest.raises(InvalidRequest, match="lack 1 key, but none was deleted.* 1 invalid message.*unreadable_keys"):
+        take(topic, source)
+    topic.configure({"input.hazards.allowed": "unreadable_keys"})
+    take(topic, source)
+    assert read_rows(topic) == [("a", 1), ("b", 1)]
 
 
 def test_missing_keys_are_deleted_on_request(lake, broker):

@@ -24,7 +24,7 @@ def test_keys_that_may_be_missing_for_another_reason_are_not_deleted(lake, monke
 
     def resync(offset, cleanup):
         missing = lake.spark.sql(f"SELECT 0 AS `partition`, {offset}L AS `offset`")
-        monkeypatch.setattr(kafka_resync, "_find_missing_rows", lambda *arguments: missing)
+        monkeypatch.setattr(kafka_resync, "_find_missing_rows", lambda *arguments: (missing, None))
         return kafka_resync.resync(topic, source, Connection(source.bootstrap_servers, "orders"), None, cleanup)
 
     for offset, cleanup in ((0, UNKNOWN_CLEANUP), (1, Cleanup("compact", 100))):
@@ -36,7 +36,7 @@ def test_keys_that_may_be_missing_for_another_reason_are_not_deleted(lake, monke
 @pytest.fixture
 def report_missing_key(monkeypatch):
     """Return a function that resyncs a topic for which Spark has found one missing key, loaded from this source."""
-    monkeypatch.setattr(kafka_resync, "_find_missing_rows", lambda *arguments: SimpleNamespace(count=lambda: 1))
+    monkeypatch.setattr(kafka_resync, "_find_missing_rows", lambda *arguments: (SimpleNamespace(count=lambda: 1), None))
     monkeypatch.setattr(kafka_resync, "_are_loaded_from", lambda *arguments: True)
     source = KafkaSource("orders", "127.0.0.1:9092")
 
