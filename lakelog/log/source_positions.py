@@ -78,12 +78,14 @@ class KafkaOffsets(SourcePosition):
         starts: The first offset of each partition that no earlier entry has.
         last: The offset and the timestamp of the last message that was read.
         caught_up_ms: When the end offsets were fetched, if the load reached them.
+        topic_id: Kafka's id of the topic, if it could be read.
     """
 
     ends: Mapping[int, int]
     starts: Mapping[int, int]
     last: Mapping[int, Sequence[int]]
     caught_up_ms: int | None
+    topic_id: str | None = None
 
     def encode(self) -> dict[str, Any]:
         """Return the stored form."""
@@ -92,6 +94,8 @@ class KafkaOffsets(SourcePosition):
             stored["last"] = _format_partitions({index: list(message) for index, message in self.last.items()})
         if self.caught_up_ms is not None:
             stored["caught_up_ms"] = self.caught_up_ms
+        if self.topic_id:
+            stored["topic_id"] = self.topic_id
         return stored
 
     @staticmethod
@@ -183,6 +187,7 @@ def parse_position(stored: Mapping[str, Any] | None) -> SourcePosition | None:
             starts=_parse_partitions(stored.get("from", {})),
             last=_parse_partitions(stored.get("last", {})),
             caught_up_ms=stored.get("caught_up_ms"),
+            topic_id=stored.get("topic_id"),
             label=label,
         )
     if "number" in stored:

@@ -12,13 +12,12 @@ from collections.abc import Collection, Mapping
 from typing import TYPE_CHECKING, Any, NamedTuple
 
 from lakelog.sources.kafka import reader as kafka_reader
+from lakelog.sources.kafka.admin import open_client
 from lakelog.sources.kafka.reader import Connection, TopicSpans
 from lakelog.storage.workarounds.jvm import get_jvm
 
 if TYPE_CHECKING:
     from pyspark.sql import SparkSession
-
-TIMEOUT_MS = 15_000
 
 
 class Cleanup(NamedTuple):
@@ -72,21 +71,13 @@ def fetch_cleanups(spark: SparkSession, connection: Connection, topics: Collecti
 
 
 def _describe_topics(jvm: Any, connection: Connection, topics: Collection[str]) -> dict[str, Cleanup]:
-    timeouts = dict.fromkeys(("kafka.request.timeout.ms", "kafka.default.api.timeout.ms"), str(TIMEOUT_MS))
-    properties = jvm.java.util.Properties()
-    for name, value in {**connection.settings(), **timeouts}.items():
-        if name.startswith("kafka."):
-            properties.setProperty(name.removeprefix("kafka."), value)
     resource = jvm.org.apache.kafka.common.config.ConfigResource
     resources = {topic: resource(resource.Type.TOPIC, topic) for topic in topics}
     request = jvm.java.util.ArrayList()
     for topic_resource in resources.values():
         request.add(topic_resource)
-    client = jvm.org.apache.kafka.clients.admin.AdminClient.create(properties)
-    try:
+    with open_client(jvm, connection) as client:
         described = client.describeConfigs(request).all().get()
-    finally:
-        client.close()
     configs = {topic: described.get(topic_resource) for topic, topic_resource in resources.items()}
     return {
         topic: Cleanup(config.get("cleanup.policy").value(), int(config.get("delete.retention.ms").value()))

@@ -38,6 +38,7 @@ from lakelog.sources.append import try_append
 from lakelog.sources.kafka import compaction as kafka_compaction
 from lakelog.sources.kafka import offsets
 from lakelog.sources.kafka import reader as kafka
+from lakelog.sources.kafka.admin import fetch_topic_id
 from lakelog.sources.kafka.client_options import describe_ineffective_options
 from lakelog.sources.kafka.new_columns import describe_new_columns
 from lakelog.sources.kafka.offsets import OffsetBatch
@@ -66,6 +67,8 @@ class KafkaPosition:
         last: Offset and timestamp of the last consumed message by partition, from the ledger. Empty for a mirror.
         fetched_ms: When ``ends`` were fetched.
         caught_up_ms: The last time at which no message was unread, if the ledger records one.
+        topic_id: Kafka's id of the topic, if it has unread messages and the id can be read. None for a mirror.
+        last_topic_id: That id at the last load.
     """
 
     connection: Connection
@@ -77,6 +80,8 @@ class KafkaPosition:
     last: offsets.LastMessages
     fetched_ms: int
     caught_up_ms: int | None
+    topic_id: str | None
+    last_topic_id: str | None
 
 
 def find_position(topic: Topic, source: KafkaSettings) -> KafkaPosition:
@@ -123,6 +128,8 @@ def find_position(topic: Topic, source: KafkaSettings) -> KafkaPosition:
         last=offsets.find_last_messages(entries),
         fetched_ms=fetched_ms,
         caught_up_ms=offsets.find_catch_up_time(entries),
+        topic_id=None if source.mirror or at == ends else fetch_topic_id(topic.spark, connection),
+        last_topic_id=offsets.find_topic_id(entries),
     )
 
 
@@ -261,8 +268,8 @@ def was_recreated(topic: Topic, source: KafkaSettings) -> bool:
 def _require_same_topic(topic: Topic, source: KafkaSettings, position: KafkaPosition) -> offsets.LastMessages:
     """Detect a recreated topic that has outgrown the read position, by reading the last consumed messages again.
 
-    Spark does not expose Kafka's topic id. Messages that retention or compaction has removed cannot be compared.
-    Return the last consumed messages.
+    If retention or compaction has removed them all, the topic id decides. It comes second because a topic that was
+    moved to another cluster with its offsets has a new id too. Return the last consumed messages.
     """
     expected = position.last
     # A select may have replaced Kafka's timestamps.
@@ -275,6 +282,8 @@ def _require_same_topic(topic: Topic, source: KafkaSettings, position: KafkaPosi
     spans = {index: (offset, offset + 1) for index, (offset, _) in expected.items()}
     actual = _fetch_last_messages(topic, source, position, spans)
     offsets.require_same_messages(topic.name, source, expected, actual)
+    if not actual:
+        offsets.require_same_id(topic.name, source, position.last_topic_id, position.topic_id)
     return expected
 
 
@@ -316,7 +325,9 @@ def _append_step(
         tails = {index: (max(first, end - LAST_MESSAGE_WINDOW), end) for index, (first, end) in step.read.items()}
         last = _fetch_last_messages(topic, source, position, tails)
         caught_up_ms = position.fetched_ms if step.ends == position.ends else None
-        token = SourceToken.of(source.identity, [offsets.build_ledger_entry(known, step, last, caught_up_ms)])
+        token = SourceToken.of(
+            source.identity, [offsets.build_ledger_entry(known, step, last, caught_up_ms, position.topic_id)]
+        )
     span = step.read or {index: (end, end) for index, (_, end) in step.spans.items()}
     earlier = topic.types
     try:

@@ -98,6 +98,19 @@ def require_same_messages(topic: str, source: KafkaSettings, expected: LastMessa
             )
 
 
+def require_same_id(topic: str, source: KafkaSettings, expected: str | None, actual: str | None) -> None:
+    """Reject a source whose topic id has changed, if both ids are known."""
+    if expected and actual and expected != actual:
+        raise Refused(
+            f"{topic}: {source} has the id {actual}, but had {expected} when it was last read. The Kafka topic was"
+            " recreated, or bootstrap_servers points to another cluster.",
+            effect=NOTHING_WRITTEN,
+            fix=_advise_reload(source),
+            name="SOURCE_REPLACED",
+            source=str(source),
+        )
+
+
 def _advise_reload(source: KafkaSettings) -> str:
     # The offsets of the old Kafka topic mean nothing in the new one.
     removal = " and remove its starting_offsets" if source.starting_offsets else ""
@@ -182,12 +195,18 @@ def build_start_step(firsts: Offsets) -> OffsetBatch:
 
 
 def build_ledger_entry(
-    known: Offsets, step: OffsetBatch, last: LastMessages | None = None, caught_up_ms: int | None = None
+    known: Offsets,
+    step: OffsetBatch,
+    last: LastMessages | None = None,
+    caught_up_ms: int | None = None,
+    topic_id: str | None = None,
 ) -> LedgerEntry:
     """Build the entry of a step. It is named after the previous position, so only one step can follow that."""
     name = ",".join(f"{index}:{offset}" for index, offset in sorted(known.items())) or "start"
     starts = {index: first for index, (first, _) in step.spans.items() if index not in known}
-    position = KafkaOffsets(ends=step.ends, starts=starts, last=last or {}, caught_up_ms=caught_up_ms)
+    position = KafkaOffsets(
+        ends=step.ends, starts=starts, last=last or {}, caught_up_ms=caught_up_ms, topic_id=topic_id
+    )
     return LedgerEntry(name, 0, "", more=position.encode())
 
 
@@ -195,6 +214,12 @@ def find_last_messages(entries: Mapping[str, LedgerEntry]) -> LastMessages:
     """Return the last consumed message of each partition for which the ledger records one."""
     messages = [item for stored in entries.values() for item in KafkaOffsets.of(stored).last.items()]
     return {index: (offset, timestamp) for index, (offset, timestamp) in sorted(messages)}
+
+
+def find_topic_id(entries: Mapping[str, LedgerEntry]) -> str | None:
+    """Return the id that the Kafka topic had at the last load, if the ledger records one."""
+    last = max(map(KafkaOffsets.of, entries.values()), key=lambda position: sum(position.ends.values()), default=None)
+    return None if last is None else last.topic_id
 
 
 def find_catch_up_time(entries: Mapping[str, LedgerEntry]) -> int | None:

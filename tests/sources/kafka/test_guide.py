@@ -20,7 +20,7 @@ from lakelog.sources.kafka.source import KafkaSource
 from tests.sources.kafka.broker import running
 from tests.sources.kafka.logs import take
 from tests.sources.kafka.servers import wait_until
-from tests.sources.kafka.topics import Message, create, held, produce
+from tests.sources.kafka.topics import Message, create, delete, held, produce, truncate
 
 pytestmark = [pytest.mark.integration, pytest.mark.long]
 COMPACTED = {
@@ -101,6 +101,18 @@ def test_resync_spares_the_key_of_an_invalid_message(lake, broker):
     topic.configure({"input.hazards.allowed": "unreadable_keys"})
     take(topic, source)
     assert read_rows(topic) == [("a", 1), ("b", 1)]
+
+
+@pytest.mark.classic("reads the topic id through the JVM")
+def test_recreated_topic_is_recognized_by_its_id(lake, broker):
+    topic, source = load(lake, broker, "recreated")
+    delete(broker, "recreated")
+    create(broker, "recreated")
+    produce(broker, "recreated", build_messages("uvwxyz", 1))
+    truncate(broker, "recreated", {0: 4})
+    with pytest.raises(Refused, match="has the id .* when it was last read") as refused:
+        take(topic, source)
+    assert (refused.value.name, topic.ends()) == ("SOURCE_REPLACED", {0: 4})
 
 
 def test_missing_keys_are_deleted_on_request(lake, broker):
