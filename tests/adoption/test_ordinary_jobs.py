@@ -10,7 +10,11 @@ import pytest
 from deltalake import write_deltalake
 from pyspark.sql import functions as F
 
-from tests.adoption.shop import FIELDS, Folder
+from lakelog import Lake
+from tests.adoption.shop import FIELDS, Folder, Kafka
+from tests.job.catalogs import create_schema
+from tests.platforms.connect_server import connect_to
+from tests.sources.kafka.broker import running
 
 pytestmark = [pytest.mark.long, pytest.mark.filterwarnings("ignore::lakelog.LakelogWarning")]
 
@@ -161,3 +165,15 @@ def play(job, lake, feed, folder):
 @pytest.mark.parametrize("job", JOBS.values(), ids=JOBS)
 def test_production_ends_as_the_old_job_would_leave_it(job, lake, spark, tmp_path):
     play(job, lake, job.feed(spark, tmp_path), tmp_path)
+
+
+@pytest.mark.integration
+def test_the_lookup_reads_kafka(lake, spark, tmp_path):
+    with running(tmp_path / "broker") as broker:
+        play(LOOKUP, lake, Kafka(spark, broker), tmp_path)
+
+
+@pytest.mark.integration
+def test_the_lookup_reads_a_folder_into_a_catalog_over_spark_connect(spark, tmp_path):
+    with create_schema(spark) as schema, connect_to(spark) as client:
+        play(LOOKUP, Lake(client, schema), Folder(client, tmp_path), tmp_path)

@@ -73,6 +73,12 @@ def test_transformed_files_among_other_loads(spark, tmp_path):
     play(Episode(spark, tmp_path, 2, keys=12), "append_natively load_transformed_files merge revert")
 
 
+@pytest.mark.long
+@pytest.mark.parametrize("seed", [2, 3])
+def test_change_only_columns(spark, tmp_path, seed):
+    play(Episode(spark, tmp_path, seed, keys=24), "append_natively append_with_change_only append_natively merge")
+
+
 @pytest.mark.soak
 @pytest.mark.parametrize("worst", [False, True], ids=["default settings", "worst settings"])
 @pytest.mark.parametrize("seed", range(8))
