@@ -1,8 +1,11 @@
 """``lakelog sql`` answers what a SQL client would, and both engines export the same text."""
 
+from unittest.mock import Mock
+
 import pytest
 
 from lakelog import InvalidRequest, NotFound
+from lakelog.api.operations.queries.sql_time_travel import NameResolver, pin_query
 from lakelog.errors import LakelogWarning
 
 ENGINES = ("spark", "duckdb")
@@ -131,3 +134,19 @@ def test_duckdb_has_the_configured_time_zone(stored, cli, tmp_path, zone, day):
         assert "Mars: DuckDB does not know this time zone" in result.err
     else:
         assert result.out.split() == ["d,t", f'2026-01-0{day},"[""2026-01-01T18:45:00Z""]"'], result.err
+
+
+@pytest.mark.parametrize(
+    ("query", "expected"),
+    [
+        ("SELECT * FROM table_changes('`shop`.`t_published`', 1)", []),
+        ("TABLE shop.t_published", []),
+        ("DESCRIBE `T_published`", ["t_published"]),
+        ("SELECT t_published.id FROM t_published", ["t_published"]),
+    ],
+)
+def test_only_its_bare_name_defines_the_published_table(query, expected, monkeypatch):
+    monkeypatch.setattr(NameResolver, "find_published_table", Mock())
+    context = Mock(list_topics=lambda: ["t"])
+    context.spark.catalog.tableExists.return_value = False
+    assert list(pin_query(context, query, None, "spark").reads) == expected

@@ -26,7 +26,7 @@ from lakelog.model.point_in_time import (
     versions_hint,
 )
 from lakelog.model.queries import get_first_keyword, strip_leading_comments
-from lakelog.model.sql_tokens import blank_comments
+from lakelog.model.sql_tokens import tokenize
 from lakelog.model.table_references import TableReference, find_references, is_defined_by_query, replace_references
 from lakelog.model.text import choose_hint
 from lakelog.model.topic_log import TopicLog
@@ -212,7 +212,8 @@ def _list_published_reads(resolver: NameResolver, text: str, at: At, engine: str
     """Define each name like ``orders_published`` in the text. DuckDB's SHOW needs those of all topics."""
     if engine == "duckdb" and get_first_keyword(strip_leading_comments(text)) == "SHOW":
         return {name.view: PastRead(name, None) for name in resolver.list_names() if name.kind == PUBLISHED}
-    words = set(re.findall(r"(?<![\w.])\w+", blank_comments(text, engine)))
+    # Not the argument of table_changes: Spark would reuse this plain read of the table in place of its feed.
+    words = {token.path[0] for token in tokenize(text, engine) if len(token.path) == 1}
     return {name.view: PastRead(name, at) for name in map(resolver.resolve_published, words) if name}
 
 
