@@ -78,6 +78,8 @@ nav:
       - reference/runs.md
       - reference/reverts.md
       - reference/records.md
+      - reference/kafka.md
+      - reference/erasure.md
       - reference/errors.md
       - reference/limits.md
       - reference/storage-format.md
