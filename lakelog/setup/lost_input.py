@@ -169,7 +169,7 @@ class LostInput:
                 )
             elif remainder.files is None:
                 if skipped := list(remainder.skipped):
-                    reload = spell_command("revert", self._topic.name, *skipped, reload=True)
+                    reload = spell_command("revert", self._topic.name, *skipped, reload=True, publish=False)
                     yield (
                         f"What you reverted stays out: {_format_names(skipped)}. To load it again, run `{reload}` after"
                         " the replacement and before the next run."

@@ -72,6 +72,16 @@ def test_a_guessed_delete_warns_of_each_removal_until_it_is_confirmed(pipeline, 
     assert pipeline.read_ids() == [3, 5]
 
 
+def test_a_comparison_names_the_setting_if_production_follows_a_removal(pipeline, lake):
+    pipeline.adopt(trial=True)
+    pipeline.sql("DELETE FROM {source} WHERE id = 1")
+    pipeline.sql("DELETE FROM {table} WHERE id <= 2")
+    (compared,) = lake.compare(pipeline.configuration, topic="orders", with_table=pipeline.paths["table"])
+    assert re.search("lacks 1 key that .* removed_rows='delete'", compared.warnings[-1])
+    assert compared.warnings[-1] in pipeline.adopt().notes
+    assert pipeline.read_ids() == [3, 4, 5]
+
+
 def test_the_switch_counts_the_rows_that_a_staging_table_would_delete(pipeline):
     pipeline.adopt(trial=True, removed_rows="delete")
     pipeline.sql("INSERT OVERWRITE {source} VALUES (6, 1)")

@@ -5,6 +5,7 @@ from pathlib import Path
 
 import pytest
 
+from lakelog import Lake
 from lakelog.api.operations.topics.inheritance import Inheritance
 from lakelog.setup.init import Choices
 from lakelog.setup.kept_settings import keep_settings, record_given
@@ -72,6 +73,18 @@ def test_deliberate_rejection_of_hazards_stays(is_given, had_gaps, declared, exp
     derived = DERIVED | {"settings": {"input.hazards": "fail_except_missing"}}
     kept = keep_settings(REQUEST, derived, {"settings": {"input.hazards": declared}}, old, had_gaps=had_gaps)
     assert kept.section["settings"]["input.hazards"] == expected
+
+
+@pytest.mark.long
+def test_replacement_keeps_the_rejection_that_was_configured_for_json(cli, spark, tmp_path, monkeypatch):
+    monkeypatch.chdir(tmp_path)
+    Path("in").mkdir()
+    Path("in/1.jsonl").write_text('{"id": 1, "qty": 2}\n')
+    init = "init orders ./in --key-columns id --yes"
+    for command in (init, "append orders", "topic configure orders --set input.hazards=fail", f"{init} --replace"):
+        result = cli(command)
+        assert result.code == 0, result.err
+    assert Lake("./lake").topic("orders").config.text("input.hazards") == "fail"
 
 
 def test_columns_keep_their_comments_and_aliases():

@@ -41,9 +41,9 @@ from lakelog.sources.table.removals import (
     describe_outdated_keys,
     list_signs,
 )
-from lakelog.sources.table.reverted import drop_reverted_events
+from lakelog.sources.table.reverted import corrects_reverted_batch, drop_reverted_events
 from lakelog.sources.table.settings import DELETE, IGNORE, TableSettings
-from lakelog.sources.table.versions import compare_rows, read_feed
+from lakelog.sources.table.versions import compare_rows, read_feed, read_written
 from lakelog.storage import change_feed, history, tables
 from lakelog.storage.change_feed import Changes
 from lakelog.storage.errors import find_missing_file
@@ -173,6 +173,9 @@ class VersionReader:
         keeps_keys = source.removed_rows == IGNORE
         if keeps_keys and commit.kind is Kind.REMOVAL:
             return self._pass_removal(version)
+        if keeps_keys and corrects_reverted_batch(self.topic, source, commit):
+            rows = self._add_later_columns(read_written(spark, source.ref, version), version)
+            return Records(self._drop_erased(rows), [version])
         changes = read_feed(spark, source.ref, version)
         if (changes is None or changes.is_empty) and read_effect(spark, source.ref, commit.row).is_harmless:
             return Records(None, [version])

@@ -18,7 +18,7 @@ from lakelog.log.loads import Appends
 from lakelog.metadata.skipped_input import Skipped
 from lakelog.sources.table.appends import read_appends
 from lakelog.sources.table.changes import select_new_rows
-from lakelog.sources.table.commits import Kind
+from lakelog.sources.table.commits import Commit, Kind, read_commits
 from lakelog.sources.table.position import TablePosition, find_position, read_later_commits
 from lakelog.sources.table.restores import find_first_read, list_loaded_versions
 from lakelog.sources.table.settings import IGNORE, TableSettings
@@ -73,6 +73,19 @@ def _can_separate(topic: Topic, source: TableSettings, position: TablePosition) 
     # The topic has read the other rewrites before, and VACUUM goes by age.
     doubtful = {*needed[:1], *(version for version in needed if version in position.versions)}
     return all(read_feed(spark, source.ref, version) or source.reload_without_feed for version in doubtful)
+
+
+def corrects_reverted_batch(topic: Topic, source: TableSettings, commit: Commit) -> bool:
+    """Return whether a commit repeats a reverted overwrite. The topic then lacks the rows that both have."""
+    if not commit.is_overwrite or commit.is_restore:
+        return False
+    loaded = list_loaded_versions(Appends(topic.log), source)
+    if not loaded or not loaded[-1].is_reverted:
+        return False
+    previous = read_commits(topic.spark, source.ref).get(loaded[-1].version)
+    if previous is None or not previous.is_overwrite or previous.is_restore:
+        return False
+    return previous.get_parameter("predicate") == commit.get_parameter("predicate")
 
 
 def drop_reverted_events(topic: Topic, source: TableSettings, position: TablePosition, rows: DataFrame) -> DataFrame:

@@ -76,6 +76,12 @@ def compare_rows(spark: SparkSession, table: TableRef, version: int) -> Compared
     return Compared(kind, Changes(removed, added, is_empty=not (removes or adds)))
 
 
+def read_written(spark: SparkSession, table: TableRef, version: int) -> DataFrame:
+    """Return all rows of the files that a version wrote. Cost: `compare_files`."""
+    after = history.read_pinned(spark, table, version)
+    return _select_files(after, compare_files(history.read_pinned(spark, table, version - 1), after).added)
+
+
 def settle_kind(spark: SparkSession, table: TableRef, commit: Commit) -> Kind:
     """Return a commit's kind, after `compare_rows` if necessary. It stays unknown if the versions have expired."""
     if commit.kind is Kind.UNKNOWN:

@@ -5,7 +5,7 @@ import contextlib
 import pytest
 from deltalake import DeltaTable
 
-from lakelog import Refused
+from lakelog import Lake, Refused
 from lakelog.model.names import TableRef
 from lakelog.sources.append import append_from
 from lakelog.sources.table import TableSource, appends, find_position
@@ -13,6 +13,8 @@ from lakelog.sources.table.actions import Actions
 from lakelog.sources.table.commits import judge_commits
 from lakelog.sources.table.removals import choose_removed_rows
 from lakelog.storage.deltars.table import Table
+from tests.job.catalogs import create_schema
+from tests.platforms.connect_server import connect_to
 from tests.sources.table.bronze import deny_commit_files
 from tests.sources.table.writers import (
     KERNEL_CREATE,
@@ -75,6 +77,17 @@ def test_events_of_other_writers_survive_trimming(lake, tmp_path):
 
 
 @pytest.mark.long
+@pytest.mark.parametrize("access", ["open", "protected"])
+def test_events_in_a_catalog_over_spark_connect(spark, tmp_path, monkeypatch, access):
+    table = write_events(tmp_path / "raw")
+    if access == "protected":
+        deny_commit_files(monkeypatch)
+    with create_schema(spark) as schema, connect_to(spark) as client:
+        client.sql(f"CREATE TABLE {schema}.raw USING delta LOCATION '{table.path}'")
+        play_events(Lake(client, schema), table, f"{schema}.raw")
+
+
+@pytest.mark.long
 def test_removal_without_extended_metadata_deletes_its_keys(lake, tmp_path):
     table = ForeignTable(tmp_path / "raw", has_feed=True)
     table.write({1: 10, 2: 20})
@@ -90,10 +103,15 @@ def test_removal_without_extended_metadata_deletes_its_keys(lake, tmp_path):
 @pytest.mark.long
 def test_batches_that_overwrite_a_staging_table_need_no_feed(lake, tmp_path):
     table = ForeignTable(tmp_path / "raw")
-    for batch in ({1: 10, 2: 20}, {2: 21}, {3: 30}):
+    for batch in ({1: 10, 2: 20}, {2: 21}, {3: 30, 4: -1}):
         table.write(batch, mode="overwrite")
     source = TableSource(str(table.path), starting_version=0, removed_rows="ignore")
-    assert load(create_topic(lake), source) == {1: 10, 2: 21, 3: 30}
+    topic = create_topic(lake)
+    assert load(topic, source) == {1: 10, 2: 21, 3: 30, 4: -1}
+
+    topic.revert("raw@v2")
+    table.write({3: 30, 4: 40}, mode="overwrite")
+    assert load(topic, source) == {1: 10, 2: 21, 3: 30, 4: 40}
 
 
 @pytest.mark.long

@@ -120,3 +120,16 @@ def test_a_delete_wins_a_tie_only_within_its_version(lake, tmp_path):
         write_deltalake(source.table, rows, mode="append")
     append_from(topic, [source])
     assert [row["id"] for row in topic.latest(fresh=True).collect()] == [3]
+
+
+@pytest.mark.long
+def test_tied_rows_warn_and_load(lake, tmp_path):
+    config = {**ORDERED, "input.hazards": "fail"}
+    topic = lake.create_topic("t", key="id BIGINT", value="qty BIGINT, rev BIGINT", config=config)
+    source = TableSource(str(tmp_path / "raw"), removed_rows="ignore", mapping=RowMapping(delete_when="qty < 0"))
+    rows = {"id": [1, 1, 2, 2, 3, 3, 4, 4], "qty": [1, 2, 1, 1, 1, -1, 1, 2], "rev": [1, 2, 1, 1, 1, 1, 1, 1]}
+    write_deltalake(source.table, pyarrow.table(rows))
+    (taken,) = append_from(topic, [source])
+    (warning,) = taken.batches[0].warnings
+    assert re.search(r'same rev for the key \{"id": ?4\}\. ', warning)
+    assert taken.records == 8

@@ -5,11 +5,13 @@ from dataclasses import replace
 
 import pytest
 
-from lakelog import Refused
+from lakelog import Lake, Refused
 from lakelog.sources.append import append_from
 from lakelog.sources.table import TableSource
 from lakelog.sources.table.lineage import is_same_table
 from lakelog.sources.table.position import read_last_entry
+from tests.job.catalogs import create_schema
+from tests.platforms.connect_server import connect_to
 from tests.sources.table.writers import ForeignTable, create_topic, load
 
 pytestmark = [pytest.mark.long, pytest.mark.filterwarnings("ignore::lakelog.LakelogWarning")]
@@ -20,6 +22,18 @@ def replace_table(spark, source, rows):
     query = f"SELECT id, qty, 1 AS day FROM VALUES {rows} AS t(id, qty)"
     spark.sql(f"CREATE OR REPLACE TABLE {source.ref.sql()} USING delta AS {query}")
     return spark.sql(f"DESCRIBE DETAIL {source.ref.sql()}").first().asDict()
+
+
+def test_nightly_replacement_in_a_catalog_over_spark_connect(spark):
+    with create_schema(spark) as schema, connect_to(spark) as client:
+        topic = create_topic(Lake(client, schema))
+        source = TableSource(f"{schema}.raw", reload_without_feed=True, removed_rows="delete")
+        replace_table(client, source, "(1, 10), (2, 20)")
+        append_from(topic, [source])
+        replace_table(client, source, "(2, 21), (3, 30)")
+        assert load(topic, source) == {2: 21, 3: 30}
+        replace_table(client, source, "(2, 22), (3, 30)")
+        assert load(topic, source) == {2: 22, 3: 30}
 
 
 def test_erased_key_stays_out_when_versions_are_read_again_under_a_new_id(lake, tmp_path):
