@@ -86,7 +86,8 @@ def run_checks(settings: Callable[[], Settings], *, spark: bool = False) -> list
 
 def add_self_test(setup: Sequence[Check], call: CommandContext, files_dir: str | None) -> Iterator[Check]:
     """Yield the checks of the setup and then, if none failed, those of the self-test."""
-    yield from setup
+    # The self-test opens a root that the setup has skipped.
+    yield from (check for check in setup if (check.name, check.state) != ("root", "skip"))
     if blocked := _check_blocked("self-test", setup):
         yield blocked
         return

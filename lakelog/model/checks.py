@@ -11,7 +11,7 @@ from lakelog.model.results import Result
 
 @dataclass(frozen=True)
 class Check(Result):
-    """The result of one check. ``state`` is ok, warn, fail or (in the self-test) skip. ``todo`` suggests a fix."""
+    """The result of one check. ``state`` is ok, warn, fail or skip (not checked). ``todo`` suggests a fix."""
 
     name: str
     state: str
