@@ -20,6 +20,7 @@ from lakelog.metadata.tail import LogEnd
 from lakelog.model.names import TableRef
 from lakelog.model.records import build_lookup
 from lakelog.model.retry import retry_on_conflict
+from lakelog.model.snapshot_id import find_common_end
 from lakelog.model.spark_functions import F
 from lakelog.model.topic_log import TopicLog
 from lakelog.storage import frames, history, tables
@@ -91,11 +92,19 @@ def _exclude_undone(log: TopicLog, end: LogEnd, rows: DataFrame) -> DataFrame:
         "batch STRING, partition INT, load_first BIGINT, load_end BIGINT",
         [(span.batch, span.partition, span.first, span.end) for span in spans],
     )
-    # The loads below the start of the log are no longer listed. An undone record there is of an earlier epoch.
-    start = build_lookup([end.starts()[index] for index in range(log.partitions)], F.col("partition"))
-    is_truncated = (F.col("offset") < start) & (F.col("epoch") == end.epoch)
-    is_loaded = F.expr("`offset` >= load_first AND `offset` < load_end")
-    return rows.join(F.broadcast(loads), ["batch", "partition"], "left").filter(is_loaded | is_truncated)
+    # Truncated loads are no longer listed. Their records count unless a later epoch has replaced their offsets.
+    epochs = frames.create_local_frame(
+        log.spark,
+        "partition INT, epoch INT, epoch_end BIGINT",
+        [
+            (index, epoch, find_common_end(tail.state.epochs, epoch, tail.state.start))
+            for index, tail in end.tails.items()
+            for epoch, _ in tail.state.epochs
+        ],
+    )
+    rows = rows.join(F.broadcast(loads), ["batch", "partition"], "left")
+    rows = rows.join(F.broadcast(epochs), ["partition", "epoch"], "left")
+    return rows.filter("(`offset` >= load_first AND `offset` < load_end) OR `offset` < epoch_end")
 
 
 def drop_forgotten(log: TopicLog) -> None:

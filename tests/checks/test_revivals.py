@@ -8,6 +8,8 @@ from lakelog import InvalidRequest, Lake
 from lakelog.checks.revivals import SKIPPED, UNKNOWN_VERSION
 from lakelog.sources.append import append_from
 from lakelog.sources.files.directory import DirectorySource
+from tests.job.catalogs import create_schema
+from tests.platforms.connect_server import connect_to
 from tests.printed import run_printed
 
 CONFIG = """
@@ -128,3 +130,26 @@ def test_saved_versions_follow_a_revert_and_their_retention(lake: Lake, spark, t
     compact(topic, clock)
     saved = spark.read.format("delta").load(f"{lake.root}/_lakelog/versions")
     assert [row["version"] for row in saved.collect()] == ['["999"]']
+
+
+@pytest.mark.long
+@pytest.mark.integration
+@pytest.mark.classic("starts a Spark Connect server in the session's JVM")
+def test_versions_outlast_a_truncation_and_a_restore_over_connect_in_a_catalog(spark, tmp_path):
+    folder = tmp_path / "in"
+    config = {"tombstone.skip.older": True, "publish.table": True}
+    with create_schema(spark) as schema, connect_to(spark) as client:
+        topic = Lake(client, schema).create_topic(
+            "orders", key="id INT", value="rev INT", order_by="rev", config=config
+        )
+        topic.append([{"id": 1, "rev": 5}, {"key": {"id": 1}, "tombstone": True}])
+        topic.merge()
+        topic.snapshot("deleted")
+        topic.truncate("deleted")
+        topic.append([{"id": 3, "rev": 1}])
+        topic.restore("deleted", publish=False)
+        deliver(folder, (1, 4), (2, 4))
+        assert load(topic, folder) == {SKIPPED: 1}
+        topic.merge()
+        topic.publish()
+        assert client.table(f"{schema}.orders_published").select("id", "rev").collect() == [(2, 4)]
