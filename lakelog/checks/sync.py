@@ -61,11 +61,13 @@ def compare_dump(
     is_erased: Column | None = None,
     *,
     is_whole: bool = False,
+    dump_time: datetime.datetime | None = None,
 ) -> Difference:
     """Compare a dump with each key's latest record, as returned by `fresh.read_fresh_rows`.
 
     A new row is left out if its key meets ``is_erased``. ``is_whole`` means that ``current`` has every key. Late rows
-    are then appended too: they lose now, but win if the load that outranks them is reverted.
+    are then appended too: they lose now, but win if the load that outranks them is reverted. ``dump_time`` is when
+    the dump was taken, if that is known.
 
     Raises:
         InvalidRecords: A row is invalid, has no key, or repeats a key. Such rows are never quarantined, because
@@ -105,6 +107,8 @@ def compare_dump(
     keeps_late = F.lit(is_whole)
     if is_erased is not None:
         keeps_late &= ~F.coalesce(is_erased, F.lit(False))
+    if dump_time is not None and find_time_column(log) is not None:
+        rows = _add_dump_time(rows, dump_time)
     records = _build_records(rows.filter("outcome != 'erased'").filter(F.expr("outcome != 'late'") | keeps_late))
     return Difference(
         Request(records, warnings=warnings, is_whole_dump=is_whole),
@@ -116,13 +120,10 @@ def compare_dump(
     )
 
 
-def date_deletes(log: TopicLog, changes: Request, dump_time: datetime.datetime) -> Request:
-    """Add the time of a dump to its deletes, if the topic's history has a use for it."""
-    if find_time_column(log) is None:
-        return changes
-    text = F.when(F.col("tombstone"), dump_time.isoformat())
-    headers = derived.add_header(F.col("headers"), derived.DUMP_TIME, text)
-    return replace(changes, rows=changes.rows.withColumn("headers", headers))
+def _add_dump_time(changes: DataFrame, dump_time: datetime.datetime) -> DataFrame:
+    """Date the deletes, and the rows of deleted keys that return, for the history."""
+    text = F.when(F.expr("outcome = 'deleted' OR (outcome = 'inserted' AND NOT was_live)"), dump_time.isoformat())
+    return changes.withColumn("headers", derived.add_header(F.col("headers"), derived.DUMP_TIME, text))
 
 
 def _classify_rows(log: TopicLog, dump: Request, current: DataFrame, now: int) -> DataFrame:
@@ -183,7 +184,7 @@ def _assign_versions(log: TopicLog, is_live: Column, now: int) -> dict[str, Colu
     rule = log.rule
     old_version = F.col("old_version")
     own = _select_own_version(log)
-    headers = derived.remove_headers(F.col("headers"), derived.PARTIAL, derived.VERSION)
+    headers = derived.remove_headers(F.col("headers"), derived.PARTIAL, derived.VERSION, derived.DUMP_TIME)
     origin = F.when(F.col(CONFIRMED), derived.CONFIRMED)
     columns = {
         "value": F.when(is_live, F.col("value")),

@@ -1,11 +1,14 @@
-"""When a delete ends a period of the history, in a topic that is ordered by a time column.
+"""When a change without a version of its own takes effect in the history of a topic that is ordered by a time column.
 
 A delete often has the version of the row that it deletes, or none. That version would leave the row's period empty, as
-if the key had not existed since its last update. The period then ends at the time of the dump that lacked the key, or
-else at the delete's record timestamp.
+if the key had not existed since its last update. The same goes for a partial update that inherits its version, and for
+a deleted row that returns. Such a change takes effect at the time of its dump, or else at its record timestamp.
 
 Both engines compute in microseconds since 1970. A date or a time without a zone counts as UTC, as it does in the input.
 """
+
+# The queries interpolate only numbers and quoted names.
+# ruff: noqa: S608
 
 from __future__ import annotations
 
@@ -33,26 +36,67 @@ FROM_MICROS = {
 
 
 class RecordTimes(NamedTuple):
-    """One engine's expressions for the times of a record, and the precision of a version. All are in microseconds."""
+    """One engine's expressions for the times of a record, and the precision of a version. All are in microseconds.
+
+    ``last_value`` is its template for the window function that returns the last value other than NULL.
+    """
 
     version: str
     dump: str
     record: str
     precision: int
+    last_value: str
 
-    def build_delete_time_sql(self, window: str) -> str:
-        """Select when the next record deleted this one. NULL if it is no delete or has a later version."""
-        dump = f"lead({self.dump}) {window}"
-        record = f"lead({self.record}) {window}"
+    def add_effective_time(self, source: str, *, content: str, derived: str, forward: str, backward: str) -> str:
+        """Add ``effective_micros``, the time at which a record takes effect. It is NULL if the version gives that time.
+
+        It is never after the time of a record that ranks higher, so that periods do not overlap.
+
+        Args:
+            content: An expression that is equal for records with equal values.
+            derived: The condition that a record has inherited its version.
+            forward: The definition of a window over a key's records, from the lowest rank to the highest.
+            backward: The same from the highest to the lowest.
+        """
+
+        def select_previous(value: str, condition: str = "NOT tombstone") -> str:
+            last = self.last_value.format(f"CASE WHEN {condition} THEN {value} END")
+            return f"{last} OVER ({forward} ROWS BETWEEN UNBOUNDED PRECEDING AND 1 PRECEDING)"
+
+        compared = f"""
+            SELECT *, lag(tombstone, 1, false) OVER ({forward}) AS follows_delete,
+                {self.version} IS NOT NULL AND (version IS NOT DISTINCT FROM {select_previous("version")}) AS is_tied,
+                ({content} IS NOT DISTINCT FROM {select_previous(content)}) AS is_unchanged,
+                {derived} AND (version IS NOT DISTINCT FROM lag(version) OVER ({forward})) AS inherits,
+                coalesce({self.version}, {select_previous(self.version)}) AS version_micros,
+                {self.dump} AS dump_micros
+            FROM {source}"""
+        # Outside a dump, another value after a delete is a new row from the same day or second. Its version dates it.
+        returns = "follows_delete AND (is_unchanged OR dump_micros IS NOT NULL)"
+        is_undated = f"inherits OR (tombstone AND {self.version} IS NULL) OR (is_tied AND (tombstone OR ({returns})))"
+        dated = f"""
+            SELECT *, CASE WHEN {is_undated} THEN {self._build_arrival_sql()} ELSE {self.version} END AS own_micros,
+                is_tied AND NOT (tombstone OR inherits OR follows_delete) AS is_replacement
+            FROM ({compared})"""
+        # A redelivery or a correction takes the place of the record before it, and so its time.
+        replaced = select_previous("own_micros", "NOT is_replacement")
+        placed = f"SELECT *, CASE WHEN is_replacement THEN {replaced} ELSE own_micros END AS micros FROM ({dated})"
+        return f"""(
+            SELECT *, CASE WHEN micros IS NOT NULL AND coalesce(capped_micros > version_micros, true)
+                THEN capped_micros END AS effective_micros
+            FROM (SELECT *, min(micros) OVER ({backward}) AS capped_micros FROM ({placed}))
+        )"""
+
+    def _build_arrival_sql(self) -> str:
+        """Select the time of a record's dump, or else its timestamp, but no earlier time than its version."""
         # A dump that lacks a row of its own day was taken later on that day.
         time = f"""CASE
-            WHEN {dump} > {self.version} THEN {dump}
-            WHEN {dump} + {DAY_MICROS} > {self.version} THEN least({record}, {dump} + {DAY_MICROS})
-            ELSE {record} END"""
+            WHEN dump_micros > version_micros OR version_micros IS NULL THEN coalesce(dump_micros, {self.record})
+            WHEN dump_micros + {DAY_MICROS} > version_micros THEN least({self.record}, dump_micros + {DAY_MICROS})
+            ELSE {self.record} END"""
         if self.precision > 1:
             time = f"CAST(floor(({time}) / {self.precision}) AS BIGINT) * {self.precision}"
-        lacks_version = f"lead(version) {window} IS NULL OR (lead(version) {window} IS NOT DISTINCT FROM version)"
-        return f"CASE WHEN lead(tombstone) {window} AND ({lacks_version}) THEN greatest({time}, {self.version}) END"
+        return f"greatest({time}, version_micros)"
 
 
 class TimeColumn(NamedTuple):
@@ -70,6 +114,7 @@ class TimeColumn(NamedTuple):
             dump=f"unix_micros(try_cast(CAST({header} AS STRING) AS TIMESTAMP_LTZ))",
             record="unix_micros(`timestamp`)",
             precision=self._precision,
+            last_value="last_value({0}) IGNORE NULLS",
         )
 
     @property
@@ -81,6 +126,7 @@ class TimeColumn(NamedTuple):
             dump=f"epoch_us(TRY_CAST(CAST({header} AS VARCHAR) AS TIMESTAMPTZ))",
             record="epoch_us(`timestamp`)",
             precision=self._precision,
+            last_value="last_value({0} IGNORE NULLS)",
         )
 
     @property

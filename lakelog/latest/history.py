@@ -89,6 +89,7 @@ def build_flat_intervals_sql(log: TopicLog, records: str) -> str:
     )
     computed = {}
     if time_column:
+        computed["valid_from"] = f"coalesce({time_column.build_version_sql('start_micros')}, valid_from)"
         computed["valid_to"] = f"coalesce({time_column.build_version_sql('end_micros')}, valid_to)"
     bounds = [f"{computed.get(column, column)} AS {name}" for column, name in name_interval_columns(log.types).items()]
     return f"SELECT {', '.join([*build_select_list(log.types), *bounds])} FROM ({intervals}) AS intervals"

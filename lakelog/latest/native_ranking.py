@@ -118,14 +118,17 @@ class NativeReader:
                     times=time_column.duckdb_times if time_column else None,
                 )
                 order = f"{_build_comparable_sql('key', self._schema['key'].dataType)}, `partition`, place"
-                selected = f"number, valid_from, valid_to, is_current, {'end_micros' if time_column else 'NULL'}"
-                shown, starts, ends, current, micros = _run(db, f"SELECT {selected} FROM ({query}) ORDER BY {order}")
+                times = ", start_micros, end_micros" if time_column else ""
+                selected = f"number, valid_from, valid_to, is_current{times}"
+                shown, starts, ends, current, *micros = _run(db, f"SELECT {selected} FROM ({query}) ORDER BY {order}")
             rows = records.take(shown)
-            bounds = records[position]
-            valid_to = bounds.take(ends)
+            bounds = [records[position].take(numbers) for numbers in (starts, ends)]
             if time_column:
-                valid_to = compute.coalesce(time_column.to_versions(micros, bounds.type), valid_to)
-            for name, column in zip(names, (bounds.take(starts), valid_to, current), strict=True):
+                bounds = [
+                    compute.coalesce(time_column.to_versions(time, version.type), version)
+                    for time, version in zip(micros, bounds, strict=True)
+                ]
+            for name, column in zip(names, (*bounds, current), strict=True):
                 rows = rows.append_column(name, column)
             yield from rows.to_batches()
 

@@ -82,19 +82,32 @@ def build_intervals_sql(
         derived: The condition that a record has the header `model.derived.VERSION`.
         position: The expression to report as the bounds of an interval.
         tracked: An expression that has to change for a new interval to start. An interval then has its last record.
-        times: Given if versions are times. The result then has ``end_micros``, which replaces ``valid_to`` unless it
-            is NULL. See `lakelog.latest.delete_times`.
+        times: Given if versions are times. The result then has ``start_micros`` and ``end_micros``, which replace the
+            bounds unless they are NULL. See `lakelog.latest.delete_times`.
     """
     order = ", ".join(f"{column} ASC NULLS FIRST" for column in _list_rank_columns(rule))
     in_order = f"OVER ({BY_KEY} ORDER BY {order})"
+    source = _add_barriers(rule, source)
+    starts_gap = "false"
+    if times is not None:
+        reverse = ", ".join(f"{column} DESC NULLS LAST" for column in _list_rank_columns(rule))
+        source = times.add_effective_time(
+            source,
+            content=content,
+            derived=derived,
+            forward=f"{BY_KEY} ORDER BY {order}",
+            backward=f"{BY_KEY} ORDER BY {reverse}",
+        )
+        starts_gap = f"tombstone AND lead(effective_micros) {in_order} IS NOT NULL"
     records = f"""
         SELECT * FROM (
             SELECT *, CASE
+                WHEN {starts_gap} THEN false
                 WHEN version IS NOT NULL AND (version IS NOT DISTINCT FROM lead(version) {in_order})
                     AND NOT lead(tombstone OR {derived}) {in_order} THEN true
                 ELSE (version IS NULL OR {derived}) AND NOT tombstone AND NOT lag(tombstone, 1, true) {in_order}
                     AND ({content} IS NOT DISTINCT FROM lag({content}) {in_order}) END AS repeated
-            FROM {_add_barriers(rule, source)}
+            FROM {source}
         ) WHERE NOT repeated"""
     is_shown = "NOT tombstone"
     if tracked is not None:
@@ -106,19 +119,15 @@ def build_intervals_sql(
 
     columns = [
         f"{select_at_start(position)} AS valid_from",
-        f"lead({position}) {in_order} AS next_position",
         f"lead(`offset`) {in_order} IS NULL AS is_current",
         f"row_number() {in_order} AS place",
     ]
-    ends = "next_position AS valid_to"
+    end = f"lead({position}) {in_order}"
     if times is not None:
-        columns.append(f"{select_at_start(times.version)} AS start_micros")
-        columns.append(f"{times.build_delete_time_sql(in_order)} AS delete_micros")
-        # The period ends no later than the key's next one starts. It is empty if that leaves no time.
-        end = f"least(delete_micros, lead(start_micros) {in_order})"
-        ends = f"""CASE WHEN delete_micros IS NULL THEN next_position ELSE valid_from END AS valid_to,
-            CASE WHEN delete_micros IS NOT NULL AND coalesce({end} > start_micros, true) THEN {end} END AS end_micros"""
-    return f"SELECT *, {ends} FROM (SELECT *, {', '.join(columns)} FROM ({records})) WHERE {is_shown}"
+        columns.append(f"{select_at_start('effective_micros')} AS start_micros")
+        columns.append(f"lead(effective_micros) {in_order} AS end_micros")
+        end = f"CASE WHEN lead(tombstone AND version IS NULL) {in_order} THEN {position} ELSE {end} END"
+    return f"SELECT * FROM (SELECT *, {', '.join(columns)}, {end} AS valid_to FROM ({records})) WHERE {is_shown}"
 
 
 def _keep_interval_edges(records: str, tracked: str, in_order: str) -> str:

@@ -8,7 +8,7 @@
 
 `VERSION` marks a record whose version does not date a change at the source. Its value is the origin of the version.
 
-`DUMP_TIME` has the time of the dump that lacked a deleted key, in ISO 8601. The history ends the key's period there.
+`DUMP_TIME` has the time of the dump that deleted a key or brought it back, in ISO 8601. The history uses it.
 """
 
 from __future__ import annotations

@@ -34,22 +34,34 @@ def format_day(day):
 
 
 def draw_changes(rng):
-    """Draw updates and every kind of delete, in the order in which they happened."""
-    changes, live = [], {}
+    """Draw updates, every kind of delete, and rows that return as they were, in the order in which they happened."""
+    changes, live, missing = [], {}, {}
     for day in range(DAYS):
+        in_dump = {"_headers": [["lakelog.dump.time", f"{format_day(day)}T00:00:00+00:00"]]}
+        on_time = {"_timestamp": format_day(day)}
         for key in rng.sample(range(KEYS), KEYS // 3):
             # A record that tells its own time is loaded much later.
             dated = {"id": key, "changed": format_day(day), "seq": day, "_timestamp": format_day(99)}
+            if (row := missing.pop(key, None)) and rng.random() < 0.5:
+                live[key] = row
+                changes.append(Change(day, key, row["tier"], row | rng.choice([in_dump, on_time])))
+                redelivery = Change(day, key, row["tier"], row)
+                changes += [redelivery] * rng.randrange(2)
+                continue
+            if key in live and rng.random() < 0.2:
+                live[key] = {**live[key], "tier": rng.choice("ab")}
+                partial = {**live[key], **on_time, "_headers": [["lakelog.version", "inherited"]]}
+                changes.append(Change(day, key, partial["tier"], partial))
+                continue
             if key not in live or rng.random() < 0.5:
                 live[key] = {**dated, "tier": rng.choice("ab")}
                 changes.append(Change(day, key, live[key]["tier"], live[key]))
                 continue
             row = live.pop(key)
-            from_dump = {**row, "_headers": [["lakelog.dump.time", f"{format_day(day)}T00:00:00+00:00"]]}
-            old_row = {**row, "_timestamp": format_day(day)}
-            only_key = {"id": key, "_timestamp": format_day(day)}
-            delete = {**rng.choice([dated, from_dump, old_row, only_key]), "_tombstone": True}
-            changes += [Change(day, key, None, delete)] * rng.choice([1, 1, 2])
+            delete = rng.choice([dated, row | in_dump, row | on_time, {"id": key} | on_time])
+            if delete is not dated:
+                missing[key] = row
+            changes += [Change(day, key, None, {**delete, "_tombstone": True})] * rng.choice([1, 1, 2])
     return changes
 
 
@@ -111,7 +123,7 @@ def test_a_deleted_key_is_found_at_its_last_version(lake):
         assert sorted((row.id, row.tier) for row in found) == [(0, "a"), (1, "a"), (2, "back"), (3, "a")]
 
 
-def test_a_dump_ends_a_period_at_its_date(spark, cli, tmp_path, monkeypatch):
+def test_a_dump_ends_and_starts_periods_at_its_date(spark, cli, tmp_path, monkeypatch):
     def write_dump(name, changed):
         lines = [f"{key},{time}\n" for key, time in changed.items()]
         (tmp_path / name).write_text("id,updated_at\n" + "".join(lines))
@@ -122,7 +134,7 @@ def test_a_dump_ends_a_period_at_its_date(spark, cli, tmp_path, monkeypatch):
     write_dump("in/c_31-01-2023.csv", dict.fromkeys((1, 2, 3, 4), january) | {5: "2023-06-01T09:00:00Z"})
     # Only the first name tells that this is the first of June.
     write_dump("in/c_01-06-2023.csv", dict.fromkeys((1, 3, 4), january))
-    write_dump("c_20230701_1830.csv", dict.fromkeys((1, 4), january))
+    write_dump("c_20230701_1830.csv", dict.fromkeys((1, 2, 4), january))
     for command in (
         "init c ./in --key-columns id --sync --order-by updated_at --set history.keep=true",
         "run c",
@@ -131,7 +143,25 @@ def test_a_dump_ends_a_period_at_its_date(spark, cli, tmp_path, monkeypatch):
     ):
         result = cli(command)
         assert result.code == 0, result.err
-    query = "SELECT id, _valid_to FROM c_history WHERE NOT _is_current ORDER BY id"
+    query = "SELECT id, _valid_from, _valid_to FROM c_history WHERE id IN (2, 3, 5) ORDER BY id, _offset"
     for engine in ("spark", "duckdb"):
-        ends = cli(["sql", query, "--format", "csv", "--engine", engine]).out.split()[1:]
-        assert ends == ["2,2023-06-01T00:00:00Z", "3,2023-07-01T18:30:00Z", "5,2023-06-02T00:00:00Z"]
+        assert cli(["sql", query, "--format", "csv", "--engine", engine]).out.split()[1:] == [
+            f"2,{january},2023-06-01T00:00:00Z",
+            "2,2023-07-01T18:30:00Z,",
+            f"3,{january},2023-07-01T18:30:00Z",
+            "5,2023-06-01T09:00:00Z,2023-06-02T00:00:00Z",
+        ]
+
+
+def test_a_partial_update_applies_from_its_own_time(lake):
+    topic = create_topic(lake, "DATE", "changed")
+    rows = [{"id": key, "tier": "a", "changed": format_day(0)} for key in (1, 2, 3)]
+    # The third row is deleted and inserted anew on its first day, so the time of the load says nothing.
+    replaced = [{**rows[2], "_tombstone": True}, {**rows[2], "tier": "b"}]
+    topic.append([*rows, {"id": 2, "changed": format_day(2), "_tombstone": True}, *replaced])
+    topic.append([{"id": key, "tier": "b", "_timestamp": format_day(5)} for key in (1, 2)], partial=True)
+    topic.merge()
+    happened = [(0, 1, "a"), (0, 2, "a"), (0, 3, "b"), (2, 2, None), (5, 1, "b"), (5, 2, "b")]
+    for engine in ("spark", "duckdb"):
+        answer = lake.sql(build_query("as of a time", "tiers_history", "DATE"), engine=engine)
+        assert sorted(map(tuple, answer.collect())) == compute_states([Change(*change, {}) for change in happened])

@@ -9,6 +9,7 @@ import pytest
 from lakelog import Lake
 from lakelog.api.operations.topics.lifecycle import delete_topic
 from lakelog.model.names import TableRef
+from lakelog.sources.jdbc.rebuild import rebuild_topic
 from lakelog.storage import table_properties, tables
 from lakelog.storage.deltars.table import Table
 from lakelog.storage.statistics import STATS_COLUMNS
@@ -78,6 +79,18 @@ def test_views_outlast_a_rebuild_and_a_replacement(spark, shop):
     shop.create_topic("t", key="code STRING", value="rev INT")
     assert_attached(spark, history)
     assert (spark.table(history).columns[0], spark.table(foreign).columns) == ("code", ["mine"])
+
+
+def test_views_outlast_a_replicas_renamed_column(spark, shop):
+    topic = shop.create_topic("t", key="id INT", value="price INT COMMENT 'Net, in $'")
+    topic.append([{"id": 1, "price": 7}])
+    views = [f"{shop.root}.t", f"{shop.root}.t_history"]
+    for view in views:
+        attach(spark, view)
+    rebuild_topic(topic, renamed={"price": "cost"}, retyped={}, reason="price was renamed", section="[t]")
+    for view in views:
+        assert_attached(spark, view)
+        assert spark.table(view).first().cost == 7
 
 
 def test_a_wide_table_has_statistics_for_its_times_but_no_more_text(spark, lake):

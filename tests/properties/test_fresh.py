@@ -130,20 +130,34 @@ def test_reads_equal_model_and_merge(lake, kind, shape, monkeypatch):
     )
 
 
-def compute_period_ends(model):
-    """Map each history row's offset to its _valid_to in milliseconds, for one partition that is ordered by a time."""
+def compute_periods(model):
+    """Map each history row's offset to its bounds in milliseconds, for one partition whose values are only a time."""
     records = model.log[0]
-    periods = [(offset, end) for (_, offset), end in compute_history(model).items()]
-    ends = {}
-    for index, (offset, end) in enumerate(periods):
-        row = records[offset]
-        start = row.value[0]
-        ends[offset] = None if end is None else records[end].value[0]
-        if end is not None and records[end].deletes and ends[offset] in (None, start):
-            following = [records[later] for later, _ in periods[index + 1 : index + 2]]
-            next_starts = [record.value[0] for record in following if record.key == row.key]
-            ends[offset] = max(start, min([records[end].timestamp, *next_starts]))
-    return ends
+    periods = {}
+    for key in {record.key for record in records}:
+        eras = [[]]
+        for offset, record in enumerate(records):
+            if record.key == key:
+                if model.rule.is_barrier(record):
+                    eras.append([])
+                eras[-1].append((model.rule.rank(record, offset), offset, record))
+        steps = []  # The offset, version and time of each change.
+        last_version = 0
+        for _, offset, record in (entry for era in eras for entry in sorted(era)):
+            version = record.value[0] or last_version
+            if version != last_version:
+                steps.append((offset, version, version))
+            elif record.deletes or records[steps[-1][0]].deletes:
+                steps.append((offset, version, max(version, record.timestamp)))
+            else:
+                steps[-1] = (offset, *steps[-1][1:])
+            if not record.deletes:
+                last_version = version
+        starts = [max(step[1], min(time for *_, time in steps[index:])) for index, step in enumerate(steps)]
+        for (offset, *_), start, end in zip(steps, starts, [*starts[1:], None], strict=True):
+            if not records[offset].deletes:
+                periods[offset] = (start, end)
+    return periods
 
 
 @pytest.mark.long
@@ -161,9 +175,9 @@ def test_deletes_among_times_in_any_order(lake):
     topic = topics.create_topic(lake, kind, partitions=1)
     topic.append(topics.build_batch({0: dated}, kind))
     expected = {
-        offset: end and {"v0": as_datetime(end), "v1": None} for offset, end in compute_period_ends(model).items()
+        offset: [time and {"v0": as_datetime(time), "v1": None} for time in period]
+        for offset, period in compute_periods(model).items()
     }
     for reader in (topic, Lake(lake.root).topic(topic.name)):
-        assert {
-            offset: row["_valid_to"] for (_, offset), row in collect(reader.history(fresh=True)).items()
-        } == expected
+        rows = collect(reader.history(fresh=True))
+        assert {offset: [row["_valid_from"], row["_valid_to"]] for (_, offset), row in rows.items()} == expected

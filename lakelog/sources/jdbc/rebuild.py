@@ -14,7 +14,7 @@ from collections.abc import Callable, Collection, Mapping
 from typing import TYPE_CHECKING, Any
 
 from lakelog.api.base_lake import BaseLake
-from lakelog.api.operations.topics import copying
+from lakelog.api.operations.topics import copying, lifecycle
 from lakelog.api.topic import Topic
 from lakelog.errors import NOTHING_WRITTEN, Conflict, Invalid, InvalidRequest, LakelogError, NotFound, extend_message
 from lakelog.ingest.inputs.tabular import flatten_type, flatten_types
@@ -162,7 +162,7 @@ def _finish(lake: BaseLake, temporary: str) -> None:
     plan = json.loads(stored[PLAN])
     name = plan["topic"]
     if plan["uuid"] in (lake._context.get_registered_uuid(name), read_topic_uuid(lake.spark, lake.root, name)):
-        lake.delete_topic(name)
+        lifecycle.delete_topic(lake._context, name, dry_run=False, keeps_views=True)
     # The copy gets its published table afterwards, so that no rule of that table can stop it.
     rebuilt = _copy(lake, temporary, name, reserved=target.resolve(lake.spark, lake.root, name, plan["published"]))
     table_properties.change(lake.spark, rebuilt.bronze, plan["properties"])

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import contextlib
+import datetime
 import os
 import uuid
 from collections.abc import Callable
@@ -14,7 +15,7 @@ from lakelog.api.operations.appending import append
 from lakelog.api.operations.appending.checklist import STATED_ROW_CHECKS, carry_columns
 from lakelog.api.operations.appending.parsing import parse_input
 from lakelog.checks import redelivery
-from lakelog.checks.sync import OUTCOMES, Difference, compare_dump, date_deletes
+from lakelog.checks.sync import OUTCOMES, Difference, compare_dump
 from lakelog.errors import NOTHING_WRITTEN, InvalidRequest, Refused
 from lakelog.ingest.files.name_dates import read_dump_time
 from lakelog.ingest.identity import expand_glob, normalize_path
@@ -92,13 +93,13 @@ def sync_dump(
         return Synced(context.name, None, dry_run, dict(warnings), **comparer.counts)
     token = SyncToken(token) if isinstance(token, str) else token
     paths = tuple(normalize_path(path) for named in list_paths(source) for path in expand_glob(named))
-    dump_time = read_dump_time(paths, token.day if isinstance(token, SourceToken) else None)
+    comparer.dump_time = read_dump_time(paths, token.day if isinstance(token, SourceToken) else None)
 
     def rewrite(log: TopicLog, dump: Request, end: LogEnd, now: int) -> Request:
         request = comparer(log, dump, end, now)
         if token is None and comparer.difference and comparer.difference.is_only_late:
             return _drop_repeated_rows(log, request, end)
-        return request if dump_time is None else date_deletes(log, request, dump_time)
+        return request
 
     agreement_version = None
 
@@ -236,6 +237,7 @@ class _DumpComparer:
     narrow: Narrow | None = None
     describe_risk: DescribeRisk | None = None
     end: LogEnd | None = None
+    dump_time: datetime.datetime | None = None
 
     @property
     def counts(self) -> dict[str, int]:
@@ -248,7 +250,9 @@ class _DumpComparer:
             if self.narrow is not None:
                 dump, current = self.narrow(dump, current)
             is_erased = erased_keys.select_is_erased(log, end, self.context.properties)
-            self.difference = compare_dump(log, dump, current, now, is_erased, is_whole=self.narrow is None)
+            self.difference = compare_dump(
+                log, dump, current, now, is_erased, is_whole=self.narrow is None, dump_time=self.dump_time
+            )
             self.end = end
         request = self.difference.request
         skipped = {LATE_ROWS: self.counts["late"], erased_keys.LEFT_OUT: self.counts["erased"]}

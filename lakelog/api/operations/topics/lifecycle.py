@@ -221,8 +221,13 @@ def remove_remains(context: LakeContext, name: str) -> None:
             delete_topic(context, name, dry_run=False, is_replaced=True)
 
 
-def delete_topic(context: LakeContext, name: str, *, dry_run: bool, is_replaced: bool = False) -> TopicDeleted:
-    """Permanently delete a topic's tables, files and catalog views. If it ``is_replaced``, its inheritance stays."""
+def delete_topic(
+    context: LakeContext, name: str, *, dry_run: bool, is_replaced: bool = False, keeps_views: bool = False
+) -> TopicDeleted:
+    """Permanently delete a topic's tables, files and catalog views.
+
+    If it ``is_replaced``, its inheritance and its views stay. With ``keeps_views``, only the views do.
+    """
     registered_uuid = context.get_registered_uuid(name)
     tables = delete.list_tables(context.spark, context.root, name)
     if registered_uuid is None and not tables:
@@ -242,7 +247,14 @@ def delete_topic(context: LakeContext, name: str, *, dry_run: bool, is_replaced:
         topic = context.open_topic(name)
         if topic.uuid == log_uuid:
             delete.begin(topic.log, now=context.clock(), keeps_quarantine=keeps_quarantine)
-    delete.drop(context.spark, context.root, name, log_uuid, keeps_quarantine=keeps_quarantine, keeps_views=is_replaced)
+    delete.drop(
+        context.spark,
+        context.root,
+        name,
+        log_uuid,
+        keeps_quarantine=keeps_quarantine,
+        keeps_views=is_replaced or keeps_views,
+    )
     remaining_uuid = context.get_registered_uuid(name)
     if remaining_uuid is not None and remaining_uuid in (registered_uuid, log_uuid):
         context.table.register_topic(name, None)
