@@ -9,11 +9,14 @@ from __future__ import annotations
 
 import json
 import re
+from collections import Counter
 from collections.abc import Callable, Collection, Sequence
 from dataclasses import dataclass
 from typing import TYPE_CHECKING, Any
 
 from lakelog.checks.erased_records import MAY_BE_NEW
+from lakelog.erasure.old_files import count_matching_files
+from lakelog.errors import Damaged
 from lakelog.latest.erasure.erased import hash_key_text
 from lakelog.latest.erasure.erased_keys import LEFT_OUT
 from lakelog.metadata import verdicts
@@ -113,6 +116,7 @@ def count_files(log: TopicLog, quoted: Collection[str], at: int) -> dict[str, in
         quoted: the digests of the key's text forms.
         at: the time of the erasure in milliseconds. Later rows can only quote new records, and are ignored.
     """
+    unreadable: Counter[str] = Counter()
 
     def collect_rows(table: TableRef, schema: str, time: str, select: Callable[..., DataFrame]) -> Sequence[Any]:
         if table.path is None or table_properties.read(log.spark, table) is None:
@@ -120,9 +124,20 @@ def count_files(log: TopicLog, quoted: Collection[str], at: int) -> dict[str, in
         reader = create_reader(log.spark).options(recursiveFileLookup="true", pathGlobFilter="*.parquet")
         # Plain TIMESTAMP depends on a session setting.
         reader = reader.schema(schema.replace("TIMESTAMP", "TIMESTAMP_LTZ"))
-        rows = reader.parquet(table.path).filter(F.col(time) <= F.lit(as_datetime(at)))
-        with tables.translate_errors(table):
-            return select(rows, log).select("*", F.col("_metadata.file_path").alias("file")).collect()
+
+        def collect(files: DataFrame) -> Sequence[Any]:
+            rows = files.filter(F.col(time) <= F.lit(as_datetime(at)))
+            with tables.translate_errors(table):
+                return select(rows, log).select("*", F.col("_metadata.file_path").alias("file")).collect()
+
+        try:
+            return collect(reader.parquet(table.path))
+        except Damaged:
+            # A repair leaves corrupt files for VACUUM. They count, because they may quote the key.
+            readable = reader.options(ignoreCorruptFiles="true").parquet(table.path)
+            name = table.path.rpartition("/")[2]
+            unreadable[name] = count_matching_files(log.spark, table.path, readable.schema, "false")
+            return collect(readable)
 
     run_columns = "ended_at TIMESTAMP, run_id STRING, verb STRING, topic STRING, report STRING"
     results = collect_rows(verdicts.locate_table(log.root), verdicts.COLUMNS, "at", _select_rule_results)
@@ -132,7 +147,7 @@ def count_files(log: TopicLog, quoted: Collection[str], at: int) -> dict[str, in
         "verdicts": {row["file"] for row in results if _redact_keys(log, row, quoted) is not None},
         "runs": {row["file"] for row in reports if redact_report(row["report"], is_quoted) is not None},
     }
-    return {name: len(paths) for name, paths in files.items() if paths}
+    return dict(Counter({name: len(paths) for name, paths in files.items()}) + unreadable)
 
 
 def _select_rule_results(rows: DataFrame, log: TopicLog) -> DataFrame:

@@ -28,7 +28,7 @@ from lakelog.model.text import format_count
 from lakelog.model.topic_log import TopicLog
 from lakelog.publishing import columns, rows
 from lakelog.publishing.attempt import Attempt
-from lakelog.publishing.state import Cursor
+from lakelog.publishing.state import Cursor, TableState
 from lakelog.snapshots.take import MAX_REBUILD_COUNT
 from lakelog.storage import commit_file, history, tables
 from lakelog.storage.reader import open_table
@@ -71,7 +71,11 @@ def find_survivors(attempt: Attempt) -> DataFrame | None:
     """
     log = attempt.log
     shared = _find_shared_offsets(attempt)
-    if shared is None or _is_taken_back_on_purpose(attempt) or _is_compared_with_source(log, shared):
+    if (
+        shared is None
+        or is_taken_back_on_purpose(log, attempt.table, attempt.state)
+        or _is_compared_with_source(attempt, shared)
+    ):
         return None
     conversion = attempt.conversion
     differing = rows.compare(conversion, attempt.live, attempt.stored).select(_select_key(log))
@@ -129,9 +133,8 @@ def _find_shared_offsets(attempt: Attempt) -> Sequence[int] | None:
     return cursor.offsets if is_recreated else [0] * log.partitions
 
 
-def _is_taken_back_on_purpose(attempt: Attempt) -> bool:
+def is_taken_back_on_purpose(log: TopicLog, published: TableRef, state: TableState) -> bool:
     """Return whether a revert or restore has followed the last publish."""
-    log = attempt.log
 
     def read_time(table: TableRef, commit: Any) -> float:
         # The history has the time of the file, which a copy resets.
@@ -140,15 +143,17 @@ def _is_taken_back_on_purpose(attempt: Attempt) -> bool:
 
     commits = open_table(log.spark, log.table).history(FULL_HISTORY_LIMIT)
     last = next((commit for commit in commits if get_metadata(commit).get("lakelog") in (RESTORE, REVERT)), None)
-    return last is not None and read_time(log.table, last) > read_time(attempt.table, attempt.state.commit)
+    return last is not None and read_time(log.table, last) > read_time(published, state.commit)
 
 
-def _is_compared_with_source(log: TopicLog, shared: Sequence[int]) -> bool:
-    """Return whether the topic follows a database, or has loaded a dump since. Either has the last word on all keys."""
+def _is_compared_with_source(attempt: Attempt, shared: Sequence[int]) -> bool:
+    """Return whether a database or a dump has had the last word on all keys."""
+    # A database delivers every change since a backup again, but not the older rows that a rebuild lacks.
+    is_backup = attempt.state.cursor is not None and shared != attempt.state.cursor.offsets
     return any(
-        isinstance(entry.position, DatabaseRead)
+        (is_backup and isinstance(entry.position, DatabaseRead))
         or (entry.compared == DUMP and any(span.first >= shared[index] for index, span in entry.spans.items()))
-        for entry in select_entries(read_token_rows(log, "segment >= 0"))
+        for entry in select_entries(read_token_rows(attempt.log, "segment >= 0"))
     )
 
 

@@ -197,7 +197,7 @@ def _carry_out(context: TopicContext, planned: _Planned, report: Restored) -> Re
     # The snapshots that covered the start of a returning log may have expired.
     lacks_cover = report.anew or (report.returning and context.read_end().needs_snapshot)
     if lacks_cover and planned.target.place.entry is None:
-        _snapshot_restored_state(context)
+        snapshot_restored_state(context)
     LOGGER.info("%s: restored to %s, log %s", context.name, report.to, report.log)
     report = replace(report, epoch=intent.arguments["epoch"] or report.epoch)
     if planned.previous is not None:
@@ -236,7 +236,7 @@ def _add_advice(context: TopicContext, planned: _Planned, report: Restored, end:
     return recovery_advice.add_commands(report, removals, appends, undo, is_paused=context.pause is not None)
 
 
-def _snapshot_restored_state(context: TopicContext) -> None:
+def snapshot_restored_state(context: TopicContext) -> None:
     """Take a snapshot in place of a log that restarted. Verification, repair and new consumers start from it."""
     end = context.prepare_write()
     state = read_progress(context.log)

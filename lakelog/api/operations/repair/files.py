@@ -16,7 +16,7 @@ from lakelog.recovery.repair import damage
 from lakelog.recovery.repair.refill import Shortfall
 from lakelog.storage import table_properties, tables
 from lakelog.storage.salvage.mending import Loss, mend
-from lakelog.storage.salvage.survey import survey_table
+from lakelog.storage.salvage.survey import Survey, survey_table
 
 if TYPE_CHECKING:
     from pyspark.sql import SparkSession
@@ -55,10 +55,14 @@ def mend_latest_table(log: TopicLog, plan: RepairPlan) -> None:
     damage.require_definition(survey, plan.topic)
     with contextlib.suppress(Damaged):
         if not survey.has_lost_commits and scan_log_end(log).needs_snapshot:
-            # Only a snapshot can replace these rows. If there is none, the table must wait for a backup as it is.
+            # Only a snapshot can replace these rows. If there is none, see `published.stand_in_for_snapshot`.
             return
     plan.approve([f"{survey.table}: {survey.summarize()}"], "rebuild the latest table from the log")
-    # Without its merge progress, nothing builds on the incomplete table, even if the repair is killed.
+    mend_without_progress(log, survey)
+
+
+def mend_without_progress(log: TopicLog, survey: Survey) -> None:
+    """Mend the latest table and drop its merge progress, so that nothing builds on it even if the repair is killed."""
     for path, file in list(survey.live.items()):
         if file["partitionValues"].get("bucket") == str(CONTROL_BUCKET):
             survey.lost.append(survey.live.pop(path))

@@ -7,11 +7,12 @@ import contextlib
 from lakelog.api.binding.context import TopicContext
 from lakelog.api.operations import merge, publishing
 from lakelog.api.operations.appending.append import append_prepared
-from lakelog.api.operations.repair.files import drop_if_empty
+from lakelog.api.operations.repair.files import drop_if_empty, mend_without_progress
 from lakelog.api.operations.repair.plan import RepairPlan
 from lakelog.api.operations.topics import reloading
 from lakelog.errors import Damaged, NotFound
 from lakelog.ingest.inputs.opening import FileOptions
+from lakelog.latest import rebuild
 from lakelog.latest.erasure import erased
 from lakelog.log.append import AppendOptions
 from lakelog.model.names import TableRef
@@ -66,6 +67,38 @@ def repair_published(context: TopicContext, plan: RepairPlan) -> None:
     plan.done.append(
         f"published {format_count(written.inserted + written.updated + written.deleted, 'row')} to {table}"
     )
+
+
+def stand_in_for_snapshot(context: TopicContext, plan: RepairPlan) -> bool:
+    """Rebuild a lost latest table from a truncated log, if `repair_published` can then supply the earlier rows.
+
+    Return whether it can. Until it has, a publish stops at those rows.
+    """
+    log = context.log
+    table = None if damage.find_published_damage(log) else ownership.find_owned(log)
+    state = None if table is None else read_state(log, table)
+    if table is None or state is None or state.cursor is None or state.cursor.uuid != log.uuid or plan.rewind:
+        return False
+    if state.foreign or survivors.is_taken_back_on_purpose(log, table, state):
+        return False
+    survey = damage.find_damage(log.spark, log.root, log.name).get("silver")
+    known = None if survey else rebuild.read_rebuild_baseline(log)
+    # A latest table that is merely wrong has earlier versions to go back to.
+    if known is not None and not Loss.parse(tables.read_history(log.spark, log.silver, 1)[0]):
+        return False
+    end = context.read_end()
+    if end.intent is not None:
+        return False
+    plan.approve(
+        ["the latest table has lost rows that neither the truncated log nor a snapshot has"],
+        "take them from the published table",
+        ["before the log start, unpublished changes and columns, timestamps, headers and deleted keys are lost"],
+    )
+    if survey is not None and survey.metadata:
+        mend_without_progress(log, survey)
+    rebuild.prepare_rebuild(log, end, rebuild.read_rebuild_baseline(log), now=context.clock(), remember=True).commit()
+    plan.done.append("the latest table was rebuilt from what the log has")
+    return True
 
 
 def _mend(context: TopicContext, plan: RepairPlan, survey: Survey) -> int | None:

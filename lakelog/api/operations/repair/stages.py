@@ -11,9 +11,10 @@ from dataclasses import replace
 from lakelog.api.binding.context import TopicContext
 from lakelog.api.operations import pausing
 from lakelog.api.operations.recovery.integrity import load_snapshots
+from lakelog.api.operations.recovery.restore import snapshot_restored_state
 from lakelog.api.operations.repair import files, log, published
 from lakelog.api.operations.repair.plan import PreviewEnded, RepairPlan
-from lakelog.errors import Damaged
+from lakelog.errors import Damaged, LogIncomplete
 from lakelog.latest.erasure import lost_erasures
 from lakelog.metadata.tail import scan_log_end
 from lakelog.model.results import Repaired
@@ -45,12 +46,20 @@ def repair_rows(context: TopicContext, plan: RepairPlan) -> Repaired:
     files.mend_latest_table(context.log, plan)
     log.refill_log(context, plan)
     _relist_erasures(context, plan)
-    result = repair.preview(context.log, load_snapshots(context)) if plan.dry_run else _rebuild(context)
+    lacks_snapshot = False
+    try:
+        result = repair.preview(context.log, load_snapshots(context)) if plan.dry_run else _rebuild(context)
+    except LogIncomplete:
+        if not (lacks_snapshot := published.stand_in_for_snapshot(context, plan)):
+            raise
+        result = Repaired(context.name, [], [], context.read_end().epoch, ends={}, records=0, version=None)
     plan.problems += result.problems
     plan.done += result.done
     if not (plan.dry_run and result.problems):
         with contextlib.suppress(PreviewEnded):
             published.repair_published(context, plan)
+    if lacks_snapshot:
+        snapshot_restored_state(context)
     plan.warnings += time_travel.describe_lost_snapshots(context.log)
     if plan.problems != result.problems and not plan.dry_run:
         version = tables.read_latest_version(context.spark, context.silver)
