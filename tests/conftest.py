@@ -242,6 +242,17 @@ def unmeasured_subprocesses(monkeypatch: pytest.MonkeyPatch) -> None:
 
 
 @pytest.fixture
+def write_file(tmp_path: Path) -> Callable[..., str]:
+    """Write lines to a file and return its path."""
+
+    def write(name: str, *lines: str) -> str:
+        (tmp_path / name).write_text("".join(f"{line}\n" for line in lines), encoding="utf-8")
+        return str(tmp_path / name)
+
+    return write
+
+
+@pytest.fixture
 def clock() -> Clock:
     """A manual clock that starts at 1700000000000 (14 November 2023)."""
     return Clock()

@@ -15,17 +15,6 @@ from tests.platforms.folders import mount
 
 
 @pytest.fixture
-def write_file(tmp_path):
-    """Write lines to a file and return its path."""
-
-    def write(name, *lines):
-        (tmp_path / name).write_text("".join(f"{line}\n" for line in lines), encoding="utf-8")
-        return str(tmp_path / name)
-
-    return write
-
-
-@pytest.fixture
 def parse_rows(spark):
     """Parse a source for the given types, and return the request's rows."""
 

@@ -10,7 +10,7 @@ from typing import TYPE_CHECKING, Any
 import pytest
 
 from lakelog.errors import Damaged, LogIncomplete, NotFound
-from lakelog.recovery.restore import restore
+from lakelog.storage import history
 from tests.conftest import NOON
 from tests.snapshots.topics import (
     DAY,
@@ -105,7 +105,7 @@ def test_truncated_log_is_repaired_from_snapshot(lake: Lake, monkeypatch: pytest
     # If the repair is interrupted before silver is restored, the next write finishes it.
     restore_bronze(orders, read_version(orders) - 1)
     with monkeypatch.context() as patch, pytest.raises(KeyboardInterrupt):
-        patch.setattr(restore.history, "restore", crash)
+        patch.setattr(history, "restore", crash)
         orders.repair()
     assert orders.status().intent == "restore"
     append_records(orders, g="1")
@@ -217,7 +217,7 @@ def interrupt_restore(orders: Topic, monkeypatch: pytest.MonkeyPatch, to: str, *
 
     gone = files(to) - (files("s") if to != "s" else set())
     with monkeypatch.context() as patch, pytest.raises(KeyboardInterrupt):
-        patch.setattr(restore.history, "restore", crash)
+        patch.setattr(history, "restore", crash)
         orders.restore(to, **kwargs)
     assert gone
     for address in gone:
