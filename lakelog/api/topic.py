@@ -112,6 +112,13 @@ if TYPE_CHECKING:
     import pyarrow
     from pyspark.sql import DataFrame, SparkSession
 
+    from lakelog.storage.deltars.rows import Rows
+
+
+def _as_frame(rows: DataFrame | Rows) -> DataFrame:
+    """Give a read its public type. Without a session it is `Rows`, which has the DataFrame methods that readers use."""
+    return cast("DataFrame", rows)
+
 
 def _spark_operation(method: Method) -> Method:
     """Make a method an `operation` that raises NEEDS_SPARK, before any other validation, if there is no session."""
@@ -174,10 +181,9 @@ class Topic(Discoverable):
         self._native = NativeBackend(self._context)
 
     @property
-    def _backend(self) -> spark_backend.SparkBackend:
-        # The delta-rs backend returns `Rows`, which has the DataFrame methods that readers use.
+    def _backend(self) -> spark_backend.SparkBackend | NativeBackend:
         if self._context.session is None:
-            return cast("spark_backend.SparkBackend", self._native)
+            return self._native
         return spark_backend.SparkBackend(self._context)
 
     def _require_session(self, method: str) -> None:
@@ -693,7 +699,7 @@ class Topic(Discoverable):
             >>> orders.latest().where("status = 'shipped'").show()
             >>> orders.latest(at="friday").count()
         """
-        return self._backend.read_latest(at, fresh=fresh, deleted=False)
+        return _as_frame(self._backend.read_latest(at, fresh=fresh, deleted=False))
 
     @operation
     def deleted(self, at: Point = None, *, fresh: bool = False) -> DataFrame:
@@ -703,7 +709,7 @@ class Topic(Discoverable):
             at: A snapshot, version or time, as in `latest`.
             fresh: Include unmerged records, as in `latest`.
         """
-        return self._backend.read_latest(at, fresh=fresh, deleted=True)
+        return _as_frame(self._backend.read_latest(at, fresh=fresh, deleted=True))
 
     @operation
     def get(
@@ -751,7 +757,7 @@ class Topic(Discoverable):
         Example:
             >>> orders.get_many([17, 18], at="friday").show()
         """
-        return self._backend.read_keys(keys, at, fresh=fresh)
+        return _as_frame(self._backend.read_keys(keys, at, fresh=fresh))
 
     @operation
     def history(self, key: Any = None, *, fresh: bool = False, ordered: bool = False) -> DataFrame:
@@ -775,7 +781,7 @@ class Topic(Discoverable):
 
         Cost: scans the log and sorts the selected records.
         """
-        return self._backend.read_history(key, fresh=fresh, ordered=ordered)
+        return _as_frame(self._backend.read_history(key, fresh=fresh, ordered=ordered))
 
     @_spark_operation
     def rows(self, at: Point = None) -> DataFrame:
@@ -962,7 +968,7 @@ class Topic(Discoverable):
         for argument, number in (("partition", partition), ("offset", offset)):
             validate_int(argument, number)
         validate_int("limit", limit, least=0)
-        return self._backend.read_records(partition, offset, limit)
+        return _as_frame(self._backend.read_records(partition, offset, limit))
 
     @_spark_operation
     def follow(
