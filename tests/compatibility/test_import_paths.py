@@ -17,3 +17,15 @@ def test_names_import_as_before():
     from lakelog.job.commands import commands, run_command
 
     assert (runs.__name__, run_command) == ("lakelog.job.leases.runs_table", commands.run_command)
+
+
+@pytest.mark.parametrize(
+    ("module", "name"),
+    [
+        ("lakelog.api.operations", "operation"),
+        ("lakelog.model.data_limits", "choose_limits"),
+        ("lakelog.sources.table.added_files", "list_added_files"),
+    ],
+)
+def test_replaced_modules_keep_their_functions(module, name):
+    assert getattr(importlib.import_module(module), name).__name__ == name
