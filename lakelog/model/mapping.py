@@ -20,7 +20,7 @@ DMS_TIME = re.compile(r"(\d{8}-\d{9})[^/]*$")
 # A call of a function that reads the clock or is random, in SQL or in the text of a Spark plan.
 VOLATILE_CALL = re.compile(
     r"(?i)\b(current_(date|time|timestamp)\b(?!#)|(curdate|localtimestamp|now|rand|randn|random|uuid) ?\("
-    r"|unix_timestamp ?\( ?\))"
+    r"|(unix_timestamp|monotonically_increasing_id) ?\( ?\))"
 )
 T = TypeVar("T")
 

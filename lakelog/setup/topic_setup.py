@@ -150,7 +150,7 @@ def derive_section(
     with dialog.show_progress(f"reading {source}") if sampler.NEEDS_SPARK else nullcontext():
         sample = sampler.read(keys, _list_named_columns(request))
     if source.transform is not None:
-        sample, added = transform_sample(sampler, sample, source.transform)
+        sample, added = transform_sample(sampler, sample, source.transform, request.adopted_columns)
         request = replace(request, source_table={**request.source_table, **added})
 
     def shape(sample: Sample | DerivedTopic) -> Sample | DerivedTopic:

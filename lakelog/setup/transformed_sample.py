@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import functools
-from collections.abc import Mapping
+from collections.abc import Collection, Mapping
 from dataclasses import replace
 from typing import TYPE_CHECKING, Any, NamedTuple
 
@@ -29,7 +29,7 @@ from lakelog.sources.sample import Sample, Sampler, collect_rows
 
 if TYPE_CHECKING:
     from pyspark.sql import DataFrame
-    from pyspark.sql.types import DataType
+    from pyspark.sql.types import DataType, StructType
 
 SAMPLE_ROWS = 5000
 
@@ -41,10 +41,15 @@ class TransformedSample(NamedTuple):
     settings: Mapping[str, Any]
 
 
-def transform_sample(sampler: Sampler[Any], sample: Sample | DerivedTopic, transform: Transform) -> TransformedSample:
+def transform_sample(
+    sampler: Sampler[Any], sample: Sample | DerivedTopic, transform: Transform, adopted: StructType | None
+) -> TransformedSample:
     """Settle the types of the input, and run the function on each sampled layout.
 
     No date or number format is proposed afterwards, because the function may parse such text itself.
+
+    Args:
+        adopted: The columns of the table that the topic adopts, if any.
 
     Raises:
         InvalidRequest: The function fails, or the source has change events.
@@ -57,6 +62,9 @@ def transform_sample(sampler: Sampler[Any], sample: Sample | DerivedTopic, trans
         )
     inputs = sampler.open_inputs(sample)
     input_types = _choose_input_types(sample, inputs, transform.input_types)
+    if adopted is not None:
+        settled = [*transform.input_types, *sample.stated]
+        input_types |= dict.fromkeys(_list_stored_texts(input_types, inputs, adopted, settled), "STRING")
     warnings = [*sample.warnings, *_describe_empty_columns(sample, input_types, transform.input_types)]
     transform = replace(transform, input_types=input_types)
     types = Types(build_struct({name: sample.schema[name].dataType for name in sample.key_columns}), sample.schema)
@@ -99,6 +107,18 @@ def _choose_input_types(sample: Sample, inputs: Mapping[str, Any], given: Mappin
         if name in untyped and name not in FLAT_FIELDS
     }
     return types | {spellings.get(fold_name(name), name): text for name, text in given.items()}
+
+
+def _list_stored_texts(
+    types: Mapping[str, str], inputs: Mapping[str, Any], adopted: StructType, settled: Collection[str]
+) -> list[str]:
+    """List the columns that are text in both the input and the table. A guessed type would respell 1.10 or a time."""
+    texts = [name for name, kind in types.items() if kind in ("DATE", "TIMESTAMP")]
+    for records in inputs.values():
+        texts += records.text if isinstance(records, TabularInput) else ()
+    stored = {fold_name(column.name) for column in adopted if column.dataType.typeName() == "string"}
+    kept = stored.intersection(map(fold_name, texts)).difference(map(fold_name, settled))
+    return [name for name in types if fold_name(name) in kept]
 
 
 def _format_type(data_type: DataType) -> str:

@@ -20,9 +20,11 @@ from lakelog.ingest.columns import (
 from lakelog.ingest.request import REST_OF_FILE, Request
 from lakelog.ingest.values.conversion import (
     build_unknown_column_error,
+    cast_column,
     complete_conversion,
     convert_column,
     convert_timestamp,
+    is_cast_by_merge,
 )
 from lakelog.model.names import quote_identifier
 from lakelog.model.records import HEADERS, Types, build_not_null_sql, coalesce_problems
@@ -72,6 +74,7 @@ class TabularInput:
         null_is_delete: A NULL value is a delete. False for CSV unless the user specified the NULL text.
         mapped: The columns are the result of a mapping, which is always flat.
         may_be_untyped: A column without values may have an arbitrary type, as in Parquet files from pandas.
+        casts_like_merge: Plain columns get the topic's types as in a MERGE, even if that rounds their values.
     """
 
     origin: Request
@@ -80,6 +83,7 @@ class TabularInput:
     null_is_delete: bool = True
     mapped: bool = False
     may_be_untyped: bool = False
+    casts_like_merge: bool = False
 
     @property
     def rows(self) -> DataFrame:
@@ -147,6 +151,12 @@ class TabularInput:
                 parsed, mismatch = complete_conversion(text, found, target.simpleString(), name, self.origin.formats)
                 problems.append(mismatch)
                 return parsed
+            if self.casts_like_merge and name not in self.text and not isinstance(target, str):
+                is_key = name in flatten_type("key", types.key)
+                if is_cast_by_merge(columns[name].simpleString(), target.simpleString(), is_key=is_key):
+                    cast, mismatch = cast_column(F.col(quote_identifier(name)), target, name)
+                    problems.append(mismatch)
+                    return cast
             column, problem = convert_column(
                 F.col(quote_identifier(name)),
                 columns[name],

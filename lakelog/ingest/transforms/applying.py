@@ -25,7 +25,9 @@ from lakelog.model.transform import Deliveries
 from lakelog.storage import frames, session_conf, tables
 from lakelog.storage.operation_conf import NO_CODEGEN_CONF, VALUE_CONF
 from lakelog.storage.session import count_cores
+from lakelog.storage.session_state import get_user_session
 from lakelog.storage.statement import plan_once
+from lakelog.storage.workarounds import conf_requests
 
 if TYPE_CHECKING:
     from pyspark.sql import DataFrame, SparkSession
@@ -55,11 +57,14 @@ def open_records(
     types: Types,
     limit: int = MAX_RECORD_BYTES,
     ordering: Sequence[str] = (),
+    *,
+    casts_like_merge: bool = True,
 ) -> TabularInput | RecordSource:
     """Do what `open_input` does, but pass `Deliveries` through their transform.
 
     Args:
         ordering: The topic's ordering columns.
+        casts_like_merge: See `TabularInput`. The function of an adopted job relies on the casts of its MERGE.
 
     Raises:
         InvalidConfig: The function cannot be imported.
@@ -103,6 +108,7 @@ def open_records(
         text=typed.table.text.intersection(name for name, kind in result.rows.dtypes if kind == "string"),
         mapped=True,
         may_be_untyped=typed.table.may_be_untyped,
+        casts_like_merge=casts_like_merge,
         call_again=application.call_on_first,
     )
     return expand_structs(table, tuple(side for side in ("key", "value") if side not in flatten_types(types)))
@@ -167,7 +173,12 @@ class _Application:
 @contextlib.contextmanager
 def _use_settings(spark: SparkSession, sizes: Mapping[str, int]) -> Iterator[None]:
     """Evaluate the user's expressions under the user's own settings, such as the rules for parsing dates."""
-    settings = dict(session_conf.read_users_values(spark, VALUE_CONF))
+    user = get_user_session(spark)
+    if user is spark:
+        settings = dict(session_conf.read_users_values(spark, VALUE_CONF))
+    else:
+        # The function or its module may have changed them since the session was cloned.
+        settings = conf_requests.read(user, list(VALUE_CONF))
     if len(sizes) > COMPILED_DELIVERIES and max(sizes.values()) <= limits.INTERPRETED_MAX_ROWS:
         settings |= NO_CODEGEN_CONF
     with session_conf.override_conf(spark, settings):

@@ -4,14 +4,14 @@ from __future__ import annotations
 
 import json
 from collections import Counter
-from collections.abc import Mapping, Sequence
+from collections.abc import Collection, Mapping, Sequence
 from dataclasses import dataclass, replace
 from typing import TYPE_CHECKING
 
 from lakelog.ingest.columns import fold_name, match_aliases, match_names
 from lakelog.ingest.files.file_order import format_file_path
 from lakelog.ingest.inputs.mapping import apply_mapping
-from lakelog.ingest.inputs.opening import FileOptions, open_input
+from lakelog.ingest.inputs.opening import FileOptions, list_paths, open_input
 from lakelog.ingest.inputs.tabular import (
     ABSENT,
     BLOCK,
@@ -31,7 +31,8 @@ from lakelog.ingest.staging.groups import count_warnings
 from lakelog.ingest.staging.invalid_records import read_line_numbers
 from lakelog.ingest.values import leading_zeros
 from lakelog.ingest.values.conversion import convert_column
-from lakelog.ingest.values.texts import is_parsed
+from lakelog.ingest.values.texts import is_parsed, parse_text
+from lakelog.ingest.values.times import EPOCH_SCALES
 from lakelog.model import derived
 from lakelog.model.hazards import Hazard
 from lakelog.model.input_settings import ZERO_PADDED
@@ -40,9 +41,10 @@ from lakelog.model.names import quote_identifier
 from lakelog.model.problems import MISMATCH_PREFIX
 from lakelog.model.records import FLAT_FIELDS, HEADERS, Types
 from lakelog.model.spark_functions import F
+from lakelog.model.time_zones import SESSION_TIME_ZONE
 from lakelog.model.transform import INPUT_TYPES, UNTRANSFORMED, Deliveries
 from lakelog.model.widening import build_struct
-from lakelog.storage import frames
+from lakelog.storage import frames, session_conf
 from lakelog.storage.statement import plan_once
 
 if TYPE_CHECKING:
@@ -80,13 +82,17 @@ def read_typed_rows(
 
     Cost: one Spark job, whose rows are kept, and another for JSON and messages. None for one version of a table.
     """
+    from pyspark.sql.types import StringType
+
     types = {
         name: frames.parse_type(spark, text, what=f"{INPUT_TYPES}.{name}")
         for name, text in deliveries.transform.input_types.items()
     }
+    local_times = _find_local_times(spark, deliveries, options, types)
+    decoded = types | dict.fromkeys(local_times, StringType())
     sides = Types(
         build_struct({name: types.get(name, key[name]) for name in key}),
-        build_struct({name: types[name] for name in types if name not in key}),
+        build_struct({name: decoded[name] for name in types if name not in key}),
     )
     opened = deliveries.records
     if hasattr(opened, "sparkSession"):
@@ -99,8 +105,9 @@ def read_typed_rows(
     is_decoded = not isinstance(opened, TabularInput)
     if is_decoded:
         table = apply_mapping(opened, ALL_COLUMNS, sides, raw=True, ignore_unknown=False)
+        table = _convert_columns(table, local_times, local_times)
     else:
-        table = _convert_columns(opened, types)
+        table = _convert_columns(opened, types, local_times)
     rows = table.rows
     if is_decoded and deliveries.as_tombstones and key:
         rows = rows.withColumn(NO_VALUE, F.lit(True))
@@ -111,7 +118,21 @@ def read_typed_rows(
     return _divide_rows(table.with_rows(frames.checkpoint_lazily(rows)), types, is_decoded=is_decoded)
 
 
-def _convert_columns(table: TabularInput, types: Mapping[str, DataType]) -> TabularInput:
+def _find_local_times(
+    spark: SparkSession, deliveries: Deliveries, options: FileOptions, types: Mapping[str, DataType]
+) -> dict[str, DataType]:
+    """Return the columns of files in which a time without a zone is in the session's zone, as for Spark's readers.
+
+    If it were taken for UTC, the function's ``to_date`` and ``hour`` would differ from the text.
+    """
+    instants = {name: kind for name, kind in types.items() if kind.simpleString() == "timestamp"}
+    has_epochs = not EPOCH_SCALES.keys().isdisjoint(options.formats.list_patterns("timestamp_format"))
+    if not instants or has_epochs or not list_paths(deliveries.records):
+        return {}
+    return {} if session_conf.read(spark, SESSION_TIME_ZONE) in ("UTC", "Etc/UTC") else instants
+
+
+def _convert_columns(table: TabularInput, types: Mapping[str, DataType], local_times: Collection[str]) -> TabularInput:
     """Give the columns their stored spelling and types. A column that a file lacks stays absent."""
     table = table.rename(match_names(table.columns, types))
     columns = table.columns
@@ -125,12 +146,16 @@ def _convert_columns(table: TabularInput, types: Mapping[str, DataType]) -> Tabu
         converted[name], problem = convert_column(
             column, columns[name], types[name], name, text=is_text, formats=table.origin.formats
         )
+        if name in local_times and columns[name].typeName() == "string":
+            local = parse_text(column, "timestamp_ntz", table.origin.formats)
+            converted[name] = F.coalesce(local.cast(types[name]), converted[name])
         problems += [] if problem is None else [problem]
     if not converted:
         return table
     original = F.coalesce(get_column(table.rows, RAW, "string"), F.to_json(F.struct(*map(quote_identifier, columns))))
     rows = table.rows.withColumn(CORRUPT, F.coalesce(*problems))
-    rows = rows.withColumns({RAW: F.when(F.col(CORRUPT).isNotNull(), original), **converted})
+    is_invalid = F.coalesce(get_column(rows, PROBLEM, "string"), F.col(CORRUPT)).isNotNull()
+    rows = rows.withColumns({RAW: F.when(is_invalid, original), **converted})
     return table.with_rows(rows, text=table.text - converted.keys())
 
 

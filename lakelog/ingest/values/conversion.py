@@ -1,4 +1,4 @@
-"""Convert columns of DataFrames and files to a topic's types without losing data."""
+"""Convert columns of DataFrames and files to a topic's types without losing data, or as a MERGE does."""
 
 from __future__ import annotations
 
@@ -129,6 +129,22 @@ def convert_column(
     if isinstance(source_type, MapType) and isinstance(target_type, MapType):
         return _convert_map(column, source_type, target_type, name, ignore_unknown)
     raise build_type_error(name, source, target)
+
+
+def is_cast_by_merge(source: str, target: str, *, is_key: bool) -> bool:
+    """Return whether a MERGE casts between two plain types. A key is never rounded, which could join two rows."""
+    if source == target:
+        return False
+    if target == "string":
+        return is_parsed(source)
+    if target in DATETIME_PATTERNS:
+        return (source == "string" or source in DATETIME_PATTERNS) and not (is_key and target == "date")
+    return not is_key and is_parsed(target) and (source == "string" or (is_number(source) and is_number(target)))
+
+
+def cast_column(column: Column, target: DataType, name: str) -> tuple[Column, Column]:
+    """Apply Spark's own cast, which rounds and uses the session's time zone. Also return each record's problem."""
+    return _require_value(column, column.try_cast(target), target.simpleString(), name, None)
 
 
 def complete_conversion(

@@ -222,7 +222,7 @@ class VersionReader:
                 warnings = [describe_current_rows(source, after)]
             elif self.due_warning == KEPT_KEYS and self._has_any(self._find_tombstones(changes, after)):
                 warnings = [describe_kept_keys(self.topic, source, after)]
-            return self._add_warnings(select_new_rows(changes), after, warnings)
+            return self._add_warnings(self._select_events(changes, after), after, warnings)
         tombstones = self._find_tombstones(changes, after)
         if tombstones is not None:
             signs = self._list_signs(before)
@@ -233,6 +233,25 @@ class VersionReader:
             if count := count_outdated_keys(self.topic._context, changes, self._read_pinned(after), source.mapping):
                 return records._replace(warnings=[*warnings, describe_outdated_keys(source, after, count)])
         return records
+
+    def _select_events(self, changes: Changes, version: int) -> DataFrame | None:
+        """Return the rows that a rewrite delivers. These are its new rows, except for a transform's staging table.
+
+        A transform gets all of a batch that has replaced another, because a repeated row may count towards a total, or
+        find another row in a lookup table. It is not called for nothing, which many functions do not expect.
+        """
+        new = select_new_rows(changes)
+        if self.source.transform is None:
+            return new
+        if new.isEmpty():
+            return None
+        commit = self.position.commits[version]
+        if not commit.is_overwrite or commit.is_restore or commit.get_parameter("predicate"):
+            return new
+        if select_new_rows(Changes(changes.added, changes.removed)).isEmpty():
+            # The table has only grown.
+            return new
+        return self._add_later_columns(read_written(self.topic.spark, self.source.ref, version), version)
 
     def _has_any(self, tombstones: DataFrame | None) -> bool:
         with translate_mapping_errors(self.source.mapping):

@@ -14,6 +14,7 @@ from lakelog.ingest.transforms.doubts import list_doubts
 from lakelog.model.records import Types, build_schema
 from lakelog.model.spark_functions import F
 from lakelog.model.transform import Deliveries, Transform
+from lakelog.storage.session_conf import override_conf
 from tests.ingest.transforms.shop import write
 
 pytestmark = pytest.mark.long
@@ -60,6 +61,21 @@ def test_csv_has_the_stored_names_and_types(spark, tmp_path):
     assert (invalid[LINE], invalid["id"]) == (3, None)
     assert "input_types" in invalid[CORRUPT]
     assert [hazard.kind for hazard in result.origin.hazards] == ["leading_zeros"]
+
+
+@pytest.mark.parametrize(
+    ("name", "header", "line"), [("a.csv", "id,at\n", "{},{}\n"), ("a.jsonl", "", '{{"id": {}, "at": "{}"}}\n')]
+)
+def test_time_without_a_zone_is_in_the_sessions(spark, tmp_path, name, header, line):
+    times = ["2020-01-05 01:00:00", "2020-01-05T01:00:00Z", "soon"]
+    write(tmp_path / name, header + "".join(line.format(*row) for row in enumerate(times)))
+    types = {"id": "BIGINT", "at": "TIMESTAMP"}
+
+    with override_conf(spark, {"spark.sql.session.timeZone": "America/New_York"}):
+        rows = apply(spark, [tmp_path / name], lambda df: df.selectExpr("id", "day(at) AS day"), types).rows.collect()
+
+    assert {row["id"]: row["day"] for row in rows} == {0: 5, 1: 4, None: None}
+    assert ["soon" in row[CORRUPT] for row in rows if row[CORRUPT]] == [True]
 
 
 def test_json_has_its_absent_fields_and_its_deletes(spark, tmp_path):

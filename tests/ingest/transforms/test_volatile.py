@@ -26,10 +26,11 @@ def test_columns_are_traced_through_the_plan(spark):
             "by_udf": F.udf(lambda number: f"no. {number}")("id"),
             "audit": F.struct(F.current_timestamp().alias("at"), "id"),
             "seconds": F.unix_timestamp(),
+            "serial": F.monotonically_increasing_id(),
         }
         return rows.join(lookup, "id").filter("seen <= now()").withColumns(columns).withColumnRenamed("seen", "Seen On")
 
-    assert find_volatile_results(build) == ["seen_on", "luck", "year", "day", "run", "audit", "seconds"]
+    assert find_volatile_results(build) == ["seen_on", "luck", "year", "day", "run", "audit", "seconds", "serial"]
 
 
 def test_compare_leaves_them_out_without_an_adoption(spark, lake, tmp_path):

@@ -29,6 +29,7 @@ from lakelog.log.append import AppendOptions, CapturedEnd
 from lakelog.log.append_conditions import LOG_MOVED, require_same_settings
 from lakelog.log.ledger import DUMP, SourceToken
 from lakelog.log.tokens import Token
+from lakelog.metadata.adoption import TAKEOVER
 from lakelog.metadata.tail import LogEnd
 from lakelog.model.config import INFERRED
 from lakelog.model.input_settings import ALIASES, parse_aliases
@@ -231,7 +232,10 @@ def open_source(
     """Open an input under the topic's limit on the size of a record."""
     limit = compute_record_limit(context.config.number("max.message.bytes"))
     files = replace(files, mapping=mapping, aliases=parse_aliases(context.config.text(ALIASES)))
-    opened = open_records(context.spark, source, files, context.types, limit, context.rule.columns)
+    replaces_merge = isinstance(source, Deliveries) and TAKEOVER in context.properties
+    opened = open_records(
+        context.spark, source, files, context.types, limit, context.rule.columns, casts_like_merge=replaces_merge
+    )
     opened = fitting.clear_empty_texts(opened, context.types, mapping, context.config.names(INFERRED))
     return mark_partial(opened) if mapping.partial else opened
 
