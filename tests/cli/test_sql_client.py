@@ -4,9 +4,13 @@ from unittest.mock import Mock
 
 import pytest
 
-from lakelog import InvalidRequest, NotFound
+from lakelog import InvalidRequest, Lake, NotFound
+from lakelog.api.operations.queries.sql_metadata import name_stored_tables
 from lakelog.api.operations.queries.sql_time_travel import NameResolver, pin_query
 from lakelog.errors import LakelogWarning
+from lakelog.model.names import TableRef
+from tests.job.catalogs import create_schema
+from tests.platforms.connect_server import connect_to
 
 ENGINES = ("spark", "duckdb")
 LATE_EVENING = "SELECT CAST(CAST('2026-01-01 18:45:00Z' AS {}) AS DATE) AS d"
@@ -95,6 +99,8 @@ def test_statements_about_tables(shop):
     assert shop.sql("DESCRIBE HISTORY orders_published").first().version == 2
     changes = "SELECT id, _change_type FROM table_changes('{}', 2)"
     assert shop.sql(changes.format("orders_published")).collect() == [(2, "insert")]
+    joined = "SELECT id FROM orders_published JOIN table_changes('orders_published', 2) USING (id)"
+    assert shop.sql(joined).collect() == [(2,)]
     with pytest.warns(LakelogWarning, match="counts its own versions"):
         assert shop.sql(changes.format("orders")).collect() == [(2, "insert")]
     with pytest.raises(InvalidRequest, match="orders_log has none"):
@@ -104,6 +110,21 @@ def test_statements_about_tables(shop):
     with pytest.raises(InvalidRequest, match="engine='duckdb'"):
         shop.sql("SUMMARIZE orders")
     assert shop.sql("WITH o AS (TABLE orders) SELECT 'x;--' FROM o").first() == ("x;--",)
+
+
+@pytest.mark.long
+def test_the_feed_of_a_table_in_a_catalog(spark):
+    with create_schema(spark) as schema, connect_to(spark) as client:
+        lake = Lake(client, schema)
+        topic = lake.create_topic("t", key="id INT", value="v INT", config={"publish.table": True})
+        for key in (1, 2):
+            topic.append([{"id": key, "v": 1}])
+            topic.merge()
+            topic.publish()
+        feed = "table_changes('t_published', 2)"
+        assert lake.sql(f"SELECT id, _change_type FROM {feed}").collect() == [(2, "insert")]
+        for table in ("t_published", f"{schema}.t_published"):
+            assert lake.sql(f"SELECT t_published.id FROM {table} JOIN {feed} USING (id)").collect() == [(2,)]
 
 
 @pytest.mark.long
@@ -150,3 +171,14 @@ def test_only_its_bare_name_defines_the_published_table(query, expected, monkeyp
     context = Mock(list_topics=lambda: ["t"])
     context.spark.catalog.tableExists.return_value = False
     assert list(pin_query(context, query, None, "spark").reads) == expected
+
+
+def test_two_ranges_of_one_feed_are_rejected(monkeypatch):
+    monkeypatch.setattr(NameResolver, "find_published_table", lambda resolver, topic: TableRef(name=("shop", topic)))
+    context = Mock(list_topics=lambda: ["t", "u"])
+    context.spark.catalog.tableExists.return_value = False
+    query = "FROM table_changes('t_published', 1), table_changes('{}_published', {})"
+    for topic, start in (("t", 1), ("u", 2)):
+        assert name_stored_tables(context, query.format(topic, start)).count("`shop`") == 2
+    with pytest.raises(InvalidRequest, match="two ranges"):
+        name_stored_tables(context, query.format("t", 2))

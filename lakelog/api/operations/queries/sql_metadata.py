@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import re
 from fnmatch import fnmatchcase
+from itertools import takewhile
 from typing import TYPE_CHECKING
 
 from lakelog.api.binding.lake_context import LakeContext
@@ -58,12 +59,21 @@ def name_stored_tables(context: LakeContext, query: str) -> str:
     resolver = NameResolver(context, "spark")
     tokens = tokenize(query)
     edits = []
+    ranges: dict[str, list[str]] = {}
     for index, (first, second, name) in enumerate(zip(tokens, tokens[1:], tokens[2:], strict=False)):
         start = f"{first.word} {second.word}"
         if index == 0 and ABOUT_TABLE.fullmatch(start) and name.path:
             if table := _find_table(context, resolver, name, only_published=first.word == "SHOW"):
                 edits.append(Edit(name.start, name.end, table.sql()))
         elif start == "TABLE_CHANGES (" and name.kind == STRING and (table := _find_feed(resolver, name)):
+            bounds = list(takewhile(lambda text: text != ")", (token.text for token in tokens[index + 3 :])))
+            if ranges.setdefault(table.sql(), bounds) != bounds:
+                raise InvalidRequest(
+                    f"Invalid query: it reads two ranges of table_changes({name.text}), and Spark would return the"
+                    " first for both.",
+                    fix="Read one range that covers both, and filter it by _commit_version.",
+                    name="INVALID_QUERY",
+                )
             edits.append(Edit(name.start, name.end, quote_literal(table.sql())))
     return apply_edits(query, edits)
 

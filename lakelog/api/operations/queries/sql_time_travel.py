@@ -173,7 +173,12 @@ def pin_query(context: LakeContext, query: str, at: At, engine: str) -> PinnedQu
     is_past = at is not None and str(at).lower() != "now"
     reads: dict[TableReference, PastRead] = {}
     current = []
+    has_feed = engine == "spark" and not is_past and any(token.word == "TABLE_CHANGES" for token in tokenize(query))
     for reference in find_references(query, engine):
+        if has_feed and reference.travel is None and len(reference.name) > 1:
+            name = resolver.resolve(reference.name)
+            if name is not None and name.kind == PUBLISHED:
+                reads[reference] = _pin_latest_version(context, name)
         if reference.travel is None and (not is_past or is_defined_by_query(query, engine, reference)):
             continue
         name = resolver.resolve(reference.name)
@@ -205,7 +210,16 @@ def pin_query(context: LakeContext, query: str, at: At, engine: str) -> PinnedQu
     text = replace_references(query, engine, {reference: names[read] for reference, read in reads.items()})
     others = " ".join(reference.name[-1] for reference in find_references(text, engine)) if reads else query
     published = _list_published_reads(resolver, others, at if is_past else None, engine)
+    if has_feed:
+        published = {view: _pin_latest_version(context, read.name) for view, read in published.items()}
     return PinnedQuery(text, published | {name: read for read, name in names.items()}, others)
+
+
+def _pin_latest_version(context: LakeContext, name: TopicName) -> PastRead:
+    """Read a published table by its version. Spark would reuse a plain read in place of the feed in the same query."""
+    table = target.locate(context.open_topic(name.topic).log)
+    assert table is not None
+    return PastRead(name, f"{PUBLISHED}:{tables.read_latest_version(context.spark, table)}")
 
 
 def _list_published_reads(resolver: NameResolver, text: str, at: At, engine: str) -> dict[str, PastRead]:
