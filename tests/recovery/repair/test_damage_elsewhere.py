@@ -1,4 +1,4 @@
-"""Cells of the table in `test_damage` in a catalog, and for other kinds of topics."""
+"""Cells of the table in `test_damage` in a catalog and on S3, and for other kinds of topics."""
 
 from __future__ import annotations
 
@@ -7,11 +7,23 @@ import uuid
 from pathlib import Path
 
 import pytest
+from deltalake import DeltaTable
 
 from lakelog import Damaged, Lake
+from lakelog.storage.local_tables import READER_VARIABLE
+from lakelog.storage.store_settings import build_storage_options
+from tests.cluster.commands import start_commands, write_configuration
+from tests.cluster.servers import BUCKET, run_moto
 from tests.recovery.repair.damages import cut_commit, find_data_file
 
 pytestmark = pytest.mark.long
+S3_TOPIC = f"""
+[topics.orders]
+key = "id BIGINT"
+value = "status STRING"
+sources = ["s3a://{BUCKET}/in"]
+settings = {{"publish.table" = true}}
+"""
 
 
 def create_stock(lake: Lake):
@@ -78,3 +90,32 @@ def test_published_changes_win_by_their_offsets(lake, spark, tmp_path):
         "d": 1,
         "e": 2,
     }
+
+
+@pytest.mark.java
+@pytest.mark.integration
+def test_lost_files_on_s3(tmp_path):
+    root = f"s3://{BUCKET}/lake"
+    write_configuration(tmp_path, root, S3_TOPIC)
+    with run_moto(tmp_path) as store, start_commands(tmp_path, {**store.environment, READER_VARIABLE: ""}) as lakelog:
+        client = store.client()
+
+        def list_keys(prefix: str, suffix: str) -> list[str]:
+            listed = client.list_objects_v2(Bucket=BUCKET, Prefix=f"lake/{prefix}")["Contents"]
+            return [item["Key"] for item in listed if item["Key"].endswith(suffix)]
+
+        lakelog("apply")
+        client.put_object(Bucket=BUCKET, Key="in/1.csv", Body=b"id,status\n1,new\n2,new\n")
+        lakelog("run orders")
+        for prefix in ("orders/bronze/partition=0/segment=0/", "orders/published/part", "_lakelog/runs/part"):
+            for key in list_keys(prefix, ".parquet"):
+                client.delete_object(Bucket=BUCKET, Key=key)
+        client.put_object(Bucket=BUCKET, Key=list_keys("_lakelog/runs/", ".json")[-1], Body=b'{"commitInfo":{')
+        lakelog("verify --all --repair --confirm")
+        client.put_object(Bucket=BUCKET, Key="in/2.csv", Body=b"id,status\n2,paid\n")
+        lakelog("run orders")
+        table = DeltaTable(
+            f"{root}/orders/published", storage_options=build_storage_options(root, {}, store.environment)
+        )
+        rows = table.to_pyarrow_dataset().to_table().to_pylist()
+        assert {row["id"]: row["status"] for row in rows} == {1: "new", 2: "paid"}
