@@ -28,7 +28,7 @@ targets:
                 - pypi:
                     package: pandas>=2.2,<4
                 - pypi:
-                    package: fastavro>=1.9,<2
+                    package: fastavro>=1.15,<2
                 # Add this for a Schema Registry. It replaces packages of the runtime.
                 # - pypi:
                 #     package: confluent-kafka[schemaregistry]>=2.16,<3

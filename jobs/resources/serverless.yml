@@ -13,7 +13,7 @@ targets:
                   - ../../dist/*.whl
                   - great-expectations>=1.24.1,<1.26
                   - pandas>=2.2,<4
-                  - fastavro>=1.9,<2
+                  - fastavro>=1.15,<2
                   # Add this for a Schema Registry. It replaces packages of the runtime.
                   # - confluent-kafka[schemaregistry]>=2.16,<3
           tasks:
