@@ -40,6 +40,7 @@ NEEDS_SPARK: dict[str, list[Callable[[Any], Any]]] = {
         lambda lake: lake.import_topic("no/such/export", name="t"),
     ],
     "snapshot": [lambda lake: lake.snapshot("s"), lambda lake: lake.snapshot("no name!", keep="for ever")],
+    "repair": [lambda lake: lake.repair("t")],
     "restore": [lambda lake: lake.restore("s"), lambda lake: lake.restore("no name!", log="neither", dry_run=True)],
     "sql": [lambda lake: lake.sql("SELECT 1"), lambda lake: lake.sql("DROP TABLE t")],
     "spark": [lambda lake: lake.spark],
