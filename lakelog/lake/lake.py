@@ -52,7 +52,7 @@ class Lake(BaseLake):
         Manage topics: topics, topic, create_topic, adopt, copy_topic, import_topic, delete_topic
         Follow sources: init, apply, run, compare
         Query: sql, reading
-        Snapshot and restore, repair: snapshot, snapshots, restore
+        Snapshot and recover: snapshot, snapshots, restore, repair
         Configure: describe, configure, upgrade, is_lake, has_session, spark
     """
 
