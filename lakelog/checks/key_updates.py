@@ -8,9 +8,9 @@ from dataclasses import replace
 from lakelog.checks.redelivery import UNREADABLE
 from lakelog.ingest.inputs.tabular import IS_UPDATE
 from lakelog.ingest.request import Request
-from lakelog.ingest.staging import hazards
 from lakelog.latest.fresh import read_fresh_rows, read_topic_state
 from lakelog.metadata.tail import LogEnd
+from lakelog.model.input_settings import HAZARD_POLICY
 from lakelog.model.mapping import RowMapping
 from lakelog.model.topic_log import TopicLog
 from lakelog.storage import frames, tables
@@ -27,7 +27,7 @@ def flag_unknown_keys(log: TopicLog, request: Request, end: LogEnd, mapping: Row
 
     Only a request with the column `IS_UPDATE` is checked, with one scan of the keys of the latest table.
     """
-    if IS_UPDATE not in request.rows.columns or log.config.text(hazards.SETTING) == "ignore":
+    if IS_UPDATE not in request.rows.columns or log.config.text(HAZARD_POLICY) == "ignore":
         return request
     request = replace(request, rows=frames.checkpoint_lazily(request.rows))
     records = request.rows.filter("problem IS NULL")

@@ -8,13 +8,13 @@ from typing import TYPE_CHECKING, Any, cast
 
 from lakelog.checks.redelivery import UNREADABLE
 from lakelog.errors import LakelogError
-from lakelog.ingest.staging import hazards
 from lakelog.ingest.values.native_records import to_python
 from lakelog.latest.fresh import TopicState, read_fresh_rows, read_topic_state
 from lakelog.latest.key_filter import MAX_KEYS, KeyFilter
 from lakelog.latest.native_ranking import NativeReader
 from lakelog.log.append_conditions import AppendConditions
 from lakelog.metadata.tail import LogEnd, read_log_end
+from lakelog.model.input_settings import HAZARD_POLICY
 from lakelog.model.records import UNUSED_FIELD
 from lakelog.model.spark_functions import F
 from lakelog.model.widening import widen_column
@@ -64,7 +64,7 @@ def find_unused_columns(log: TopicLog, names: Sequence[str]) -> list[str]:
     fields = getattr(log.types.value, "names", ())
     unused = [name for name in names if name in fields and name not in (*log.rule.columns, UNUSED_FIELD)]
     with _tolerate_errors(log):
-        if not unused or log.config.text(hazards.SETTING) == "ignore" or not read_log_end(log).epoch:
+        if not unused or log.config.text(HAZARD_POLICY) == "ignore" or not read_log_end(log).epoch:
             return []
         state = read_topic_state(log)
         if log.spark:
@@ -89,5 +89,5 @@ def _find_unused_natively(log: TopicLog, state: TopicState, names: list[str]) ->
 
 def _tolerate_errors(log: TopicLog) -> contextlib.suppress:
     """Let an append continue without the keys. A mere warning must not require that the writer can read them."""
-    is_optional = log.config.text(hazards.SETTING) == "warn"
+    is_optional = log.config.text(HAZARD_POLICY) == "warn"
     return contextlib.suppress(LakelogError) if is_optional else contextlib.suppress(*UNREADABLE)

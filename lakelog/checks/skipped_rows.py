@@ -12,10 +12,10 @@ from lakelog.ingest.inputs.opening import ORDER
 from lakelog.ingest.inputs.origin_columns import ORIGIN_COLUMNS
 from lakelog.ingest.inputs.tabular import EXTRA, TabularInput
 from lakelog.ingest.request import RecordSource, Request
-from lakelog.ingest.staging import hazards
 from lakelog.ingest.staging.spark import validate_records
 from lakelog.latest.fresh import read_fresh_rows, read_topic_state
 from lakelog.metadata.tail import LogEnd
+from lakelog.model.input_settings import HAZARD_POLICY
 from lakelog.model.mapping import RowMapping, find_references, parse_lift, split_conjuncts
 from lakelog.model.spark_functions import F
 from lakelog.model.topic_log import TopicLog
@@ -39,7 +39,7 @@ def flag_skipped_rows(
     from pyspark.errors import PySparkException
 
     marking = _mark_instead_of_skipping(mapping)
-    if marking is None or log.config.text(hazards.SETTING) == "ignore":
+    if marking is None or log.config.text(HAZARD_POLICY) == "ignore":
         return request
     try:
         mapped = apply_mapping(source, marking, log.types, raw=False, ignore_unknown=True)

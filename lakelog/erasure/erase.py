@@ -20,12 +20,7 @@ import uuid
 from collections.abc import Sequence
 
 from lakelog.erasure import published, redaction, registration
-from lakelog.erasure.occurrences import (
-    count_in_log,
-    find_affected_snapshots,
-    list_data_tables,
-    list_report_tables,
-)
+from lakelog.erasure.occurrences import count_in_log, find_affected_snapshots, list_data_tables, list_report_tables
 from lakelog.erasure.targets import KeyDigests
 from lakelog.errors import Conflict, LakelogError
 from lakelog.latest import merge, upsert

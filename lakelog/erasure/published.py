@@ -9,13 +9,7 @@ import json
 from collections.abc import Collection
 from dataclasses import replace
 
-from lakelog.erasure.old_files import (
-    COLUMN_MAPPING,
-    HAS_FEED,
-    OldFiles,
-    count_matching_files,
-    describe_old_files,
-)
+from lakelog.erasure.old_files import COLUMN_MAPPING, HAS_FEED, OldFiles, count_matching_files, describe_old_files
 from lakelog.errors import LakelogError
 from lakelog.latest.erasure.erased import build_is_listed_sql, build_key_digest_sql, purge_deleted_rows
 from lakelog.metadata.tail import read_log_end

@@ -10,12 +10,7 @@ from dataclasses import dataclass, field
 from lakelog.erasure import published, redaction
 from lakelog.erasure.commit_files import count_commit_files, has_keys_in_commits
 from lakelog.erasure.occurrences import KeyOccurrences, list_data_tables, list_report_tables
-from lakelog.erasure.old_files import (
-    OldFiles,
-    count_matching_files,
-    describe_old_files,
-    list_recoverable_tables,
-)
+from lakelog.erasure.old_files import OldFiles, count_matching_files, describe_old_files, list_recoverable_tables
 from lakelog.erasure.targets import KeyDigests
 from lakelog.errors import Damaged, NotFound
 from lakelog.ingest.inputs.keys import ParsedKey

@@ -14,24 +14,24 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING, Any, NamedTuple
 
+from lakelog.ingest.values.scalars import MICROS_PER_DAY
 from lakelog.model.derived import DUMP_TIME
 from lakelog.model.topic_log import TopicLog
 
 if TYPE_CHECKING:
     import pyarrow
 
-DAY_MICROS = 86_400_000_000
 # Spark SQL for each time type. None of it depends on the session's time zone.
 TO_MICROS = {
     "timestamp": "unix_micros({0})",
-    "timestamp_ntz": f"unix_date(CAST({{0}} AS DATE)) * {DAY_MICROS} + (hour({{0}}) * 60 + minute({{0}})) * 60000000L"
-    " + CAST(extract(SECOND FROM {0}) * 1000000 AS BIGINT)",
-    "date": f"unix_date({{0}}) * {DAY_MICROS}",
+    "timestamp_ntz": f"unix_date(CAST({{0}} AS DATE)) * {MICROS_PER_DAY}"
+    " + (hour({0}) * 60 + minute({0})) * 60000000L + CAST(extract(SECOND FROM {0}) * 1000000 AS BIGINT)",
+    "date": f"unix_date({{0}}) * {MICROS_PER_DAY}",
 }
 FROM_MICROS = {
     "timestamp": "timestamp_micros({0})",
     "timestamp_ntz": "TIMESTAMP_NTZ '1970-01-01 00:00:00' + make_dt_interval(0, 0, 0, 0.000001) * {0}",
-    "date": f"date_from_unix_date(CAST({{0}} DIV {DAY_MICROS} AS INT))",
+    "date": f"date_from_unix_date(CAST({{0}} DIV {MICROS_PER_DAY} AS INT))",
 }
 
 
@@ -92,7 +92,8 @@ class RecordTimes(NamedTuple):
         # A dump that lacks a row of its own day was taken later on that day.
         time = f"""CASE
             WHEN dump_micros > version_micros OR version_micros IS NULL THEN coalesce(dump_micros, {self.record})
-            WHEN dump_micros + {DAY_MICROS} > version_micros THEN least({self.record}, dump_micros + {DAY_MICROS})
+            WHEN dump_micros + {MICROS_PER_DAY} > version_micros
+                THEN least({self.record}, dump_micros + {MICROS_PER_DAY})
             ELSE {self.record} END"""
         if self.precision > 1:
             time = f"CAST(floor(({time}) / {self.precision}) AS BIGINT) * {self.precision}"
@@ -131,7 +132,7 @@ class TimeColumn(NamedTuple):
 
     @property
     def _precision(self) -> int:
-        return DAY_MICROS if self.type_name == "date" else 1
+        return MICROS_PER_DAY if self.type_name == "date" else 1
 
     def build_version_sql(self, micros: str) -> str:
         """Convert microseconds to a version in Spark. Its other ordering columns are NULL, and NULL stays NULL."""

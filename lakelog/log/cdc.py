@@ -10,16 +10,9 @@ from typing import TYPE_CHECKING, NamedTuple
 
 from lakelog.errors import NOTHING_WRITTEN, InvalidConfig
 from lakelog.ingest.request import Request
-from lakelog.ingest.staging import hazards as hazard_policy
 from lakelog.ingest.staging.spark import assign_partition
 from lakelog.log import bronze
-from lakelog.log.origins import (
-    ORIGIN_SQL,
-    build_remembered_sql,
-    combines_tables,
-    follow_origins,
-    read_header_sql,
-)
+from lakelog.log.origins import ORIGIN_SQL, build_remembered_sql, combines_tables, follow_origins, read_header_sql
 from lakelog.log.unloaded_keys import find_unreadable_keys, read_unloaded
 from lakelog.metadata.tail import read_log_end
 from lakelog.model.changes import (
@@ -47,7 +40,7 @@ from lakelog.model.changes import (
 )
 from lakelog.model.config import LONG_MAX
 from lakelog.model.hazards import Hazard
-from lakelog.model.input_settings import SNAPSHOT_LACKS_KEYS, UNORDERED_PARTITIONS
+from lakelog.model.input_settings import HAZARD_POLICY, SNAPSHOT_LACKS_KEYS, UNORDERED_PARTITIONS
 from lakelog.model.limits import BROADCAST_MAX_ROWS
 from lakelog.model.names import quote_identifier
 from lakelog.model.ordering import OrderingRule
@@ -143,7 +136,7 @@ def resolve_changes(log: TopicLog, request: Request) -> Request:
         if TRUNCATING in events:
             rows = _apply_truncates(log, frames.checkpoint_lazily(rows), scope, has_truncate=TRUNCATE in events)
         warnings |= dict.fromkeys(list_ordering_warnings(rule, events), 0)
-        if INSERTED in events and log.config.text(hazard_policy.SETTING) != "ignore":
+        if INSERTED in events and log.config.text(HAZARD_POLICY) != "ignore":
             rows = frames.checkpoint_lazily(rows)
             warnings |= _find_repeated_inserts(log, rows)
     repeatable = request.repeatable and rows is request.rows
@@ -383,8 +376,8 @@ def _end_snapshots(
             kind=SNAPSHOT_LACKS_KEYS,
         )
         return ended._replace(hazards=(hazard,))
-    if doubt := find_unreadable_keys(log, unloaded, count):
-        return ended._replace(hazards=(doubt,))
+    if unreadable := find_unreadable_keys(log, unloaded, count):
+        return ended._replace(hazards=(unreadable,))
     headers = [build_header_sql(POSITION_HEADER, "position"), build_header_sql(SEEN_HEADER, "cutoff_time")]
     return ended._replace(rows=_add_tombstones(log, rows, missing, headers, "NULL"), deleted=count)
 

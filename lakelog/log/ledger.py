@@ -18,11 +18,7 @@ from dataclasses import dataclass, field, replace
 from typing import Any, NamedTuple
 
 from lakelog.ingest.identity import InputIdentity
-from lakelog.log.source_positions import (
-    SourcePosition,
-    find_superseded,
-    parse_position,
-)
+from lakelog.log.source_positions import SourcePosition, find_superseded, parse_position
 from lakelog.log.stored_rows import LEDGER_ROW_TYPE, LedgerRow, build_entry_key, select_entries
 from lakelog.log.tokens import TOKEN_PARTITION, TOKEN_SEGMENTS, Token, encode_result, read_token_rows
 from lakelog.model.hazards import Hazard

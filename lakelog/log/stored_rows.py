@@ -20,10 +20,7 @@ from collections.abc import Iterable, Mapping
 from dataclasses import dataclass, replace
 from typing import Any, NamedTuple, TypeVar
 
-from lakelog.log.source_positions import (
-    SourcePosition,
-    parse_position,
-)
+from lakelog.log.source_positions import SourcePosition, parse_position
 from lakelog.metadata.log_rows import WITHDRAWN_SEGMENT, build_control_row
 
 TOKEN_PARTITION = -1

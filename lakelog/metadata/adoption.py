@@ -25,7 +25,7 @@ class Takeover:
         epoch: The log's epoch in which the sources last got their positions.
         sources: The ledger keys of the topic's first sources. Sources that are added later load like any other.
         unsampled: The keys of the sources that were empty, so that their columns are still unknown.
-        volatile: By the key of each source with a transform, the columns that this takes from the clock or from chance.
+        volatile: The nondeterministic columns of each source's transform, by the source's ledger key.
     """
 
     table_version: int

@@ -101,7 +101,7 @@ class RowMapping:
         return [item for item in self.select if not item.startswith("*") and not parse_rename(item)]
 
     def trace_volatile(self, inputs: Collection[str]) -> list[str]:
-        """List the output columns that come from the clock, from chance, or from such columns of the input."""
+        """List the output columns that depend on the clock, on random values, or on the volatile ``inputs``."""
         readable = set(map(str.lower, inputs))
         outputs = {name.lower(): name for name in inputs if self.keeps_all_columns}
         for item in self.select:

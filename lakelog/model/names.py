@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import os
 import re
-from collections.abc import Iterable
+from collections.abc import Iterable, Mapping
 from dataclasses import dataclass, field
 
 from lakelog.errors import InvalidRequest
@@ -32,6 +32,12 @@ def quote_literal(text: str) -> str:
     """Quote a string as a SQL literal, for statements that do not accept parameters."""
     # Spark would replace ${name} by a variable, even inside a literal.
     return "'" + text.replace("\\", "\\\\").replace("'", "\\'").replace("${", "\\u0024{") + "'"
+
+
+def format_properties(properties: Mapping[str, str]) -> str:
+    """Format the TBLPROPERTIES clause of a statement."""
+    pairs = ", ".join(f"{quote_literal(name)} = {quote_literal(text)}" for name, text in sorted(properties.items()))
+    return f"TBLPROPERTIES ({pairs})"
 
 
 def format_json_key(text: str) -> str:

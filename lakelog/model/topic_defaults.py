@@ -10,9 +10,9 @@ from collections.abc import Mapping
 from typing import Any
 
 from lakelog.model.config import AUTO_VECTORS, PUBLISHED_LAYOUT, QUARANTINE_RAW, TopicConfig, Value, parse
+from lakelog.model.input_settings import HAZARD_POLICY
 
 PUBLISH = "publish.table"
-HAZARDS = "input.hazards"
 UNKNOWN_COLUMNS = "unknown.columns"
 MAX_MESSAGE_BYTES = "max.message.bytes"
 MAX_LAG = "max.compaction.lag.ms"
@@ -24,7 +24,7 @@ LIMITS: Mapping[str, Value] = {MAX_LAG: TopicConfig({}).number(SNAPSHOT_RETENTIO
 # For a topic whose latest table only lakelog reads. Other tools may not support deletion vectors.
 PRIVATE_LATEST: Mapping[str, Value] = {AUTO_VECTORS: True}
 
-INIT: Mapping[str, Value] = {PUBLISH: True, **PRIVATE_LATEST, HAZARDS: "fail", UNKNOWN_COLUMNS: "add"}
+INIT: Mapping[str, Value] = {PUBLISH: True, **PRIVATE_LATEST, HAZARD_POLICY: "fail", UNKNOWN_COLUMNS: "add"}
 # For a source whose records may lack columns.
 HAZARDS_WITH_GAPS = "fail_except_missing"
 
@@ -44,7 +44,7 @@ BY_COMMAND: Mapping[str, Mapping[str, Value]] = {
 }
 EXCEPTIONS = {
     AUTO_VECTORS: "Not set if the topic has no published table, except by `init` in a catalog.",
-    HAZARDS: f"`{HAZARDS_WITH_GAPS}` if records may lack columns, as Kafka messages do. Not set for change events"
+    HAZARD_POLICY: f"`{HAZARDS_WITH_GAPS}` if records may lack columns, as Kafka messages do. Not set for change events"
     " without an ordering column, or by `adopt` without a source.",
     UNKNOWN_COLUMNS: "Not set by `adopt` without a source.",
     MAX_LAG: f"Raised to `{MIN_LAG}` or `{SNAPSHOT_RETENTION}` if one of them is longer.",
@@ -67,9 +67,9 @@ def choose_for_init(
     if not is_latest_private:
         del settings[AUTO_VECTORS]
     if has_log_order:
-        del settings[HAZARDS]
+        del settings[HAZARD_POLICY]
     elif has_gaps:
-        settings[HAZARDS] = HAZARDS_WITH_GAPS
+        settings[HAZARD_POLICY] = HAZARDS_WITH_GAPS
     return {name: value for name, value in settings.items() if name not in given}
 
 

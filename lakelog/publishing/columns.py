@@ -9,7 +9,7 @@ from lakelog.latest import views
 from lakelog.model import delta_types
 from lakelog.model.column_settings import select_columns
 from lakelog.model.config import UNPUBLISHED_COLUMNS
-from lakelog.model.names import TableRef, quote_identifier, quote_literal
+from lakelog.model.names import TableRef, format_properties, quote_identifier, quote_literal
 from lakelog.model.records import UNUSED_FIELD, Types, format_ddl, list_flat_columns
 from lakelog.model.table_comments import describe_published
 from lakelog.model.topic_log import TopicLog
@@ -130,10 +130,9 @@ def create(log: TopicLog, table: TableRef) -> None:
     skipping = statistics.build_properties(schema, [*log.rule.columns, log.config.text(TIME_SETTING)])
 
     def run(properties: dict[str, str]) -> None:
-        pairs = ", ".join(f"{quote_literal(name)} = {quote_literal(text)}" for name, text in properties.items())
         log.spark.sql(
             f"CREATE TABLE IF NOT EXISTS {table.sql()} ({columns}) USING delta"
-            f" COMMENT {quote_literal(describe_published(log.name))} TBLPROPERTIES ({pairs})"
+            f" COMMENT {quote_literal(describe_published(log.name))} {format_properties(properties)}"
         )
 
     with lock_for_commit(log.spark, table, creating=True), tables.translate_errors(table):

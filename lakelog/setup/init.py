@@ -13,11 +13,10 @@ from lakelog.ingest.inputs.drift import drop_untyped
 from lakelog.ingest.inputs.inference import split_schema
 from lakelog.ingest.inputs.mapping import apply_mapping
 from lakelog.ingest.messages.kafka import DerivedTopic
-from lakelog.ingest.staging import hazards
 from lakelog.model import proposals
 from lakelog.model.config import AUTO_VECTORS, INFERRED, QUARANTINE_RAW, did_you_mean
 from lakelog.model.hints import command_hint, name_invocation, name_option, spell_option, spell_options
-from lakelog.model.input_settings import ALL_COLUMNS, ALLOWED_HAZARDS, EXCEPT, PADDED_KEY
+from lakelog.model.input_settings import ALL_COLUMNS, ALLOWED_HAZARDS, EXCEPT, HAZARD_POLICY, PADDED_KEY
 from lakelog.model.mapping import MAPPING_OPTIONS, RowMapping, find_references
 from lakelog.model.records import FLAT_FIELDS, UNUSED_FIELD, Types
 from lakelog.model.text import get_hinted_topic
@@ -56,7 +55,7 @@ WIDE_KEY_TYPES = r"BIGINT|STRING|DECIMAL\(\d+,\d+\)"
 SETTING_COMMENTS = {
     SETTING: "publish.table keeps an ordinary Delta table with the live rows.",
     AUTO_VECTORS: "deletion.vectors.auto keeps merges cheap as the topic grows. It does not affect that table.",
-    hazards.SETTING: "input.hazards stops a load whose rows are likely wrong.",
+    HAZARD_POLICY: "input.hazards stops a load whose rows are likely wrong.",
     INFERRED: 'The types of inferred.columns widen to fit later input. "*,-amount" means all columns except amount.',
     MAX_LAG: "max.compaction.lag.ms limits how long deleted and replaced values stay in the log.",
     QUARANTINE_RAW: "quarantine.raw keeps the columns that select drops or hashes out of the quarantine.",

@@ -8,10 +8,9 @@ from typing import Any, NamedTuple
 
 from lakelog.api.operations.topics.inheritance import Inheritance
 from lakelog.ingest.columns import fold_name
-from lakelog.ingest.staging import hazards
 from lakelog.model import topic_defaults
 from lakelog.model.config import AUTO_VECTORS, INFERRED, format_setting
-from lakelog.model.input_settings import ALIASES, ALLOWED_HAZARDS, format_aliases, parse_aliases
+from lakelog.model.input_settings import ALIASES, ALLOWED_HAZARDS, HAZARD_POLICY, format_aliases, parse_aliases
 from lakelog.model.mapping import find_references
 from lakelog.model.names import quote_literal
 from lakelog.model.toml_tables import flatten_table
@@ -57,13 +56,13 @@ def keep_settings(
     declared = {name: _join(value) for name, value in flatten_table(existing.get("settings", {}))}
     earlier = {**old.settings, **declared}
     for name, start in STARTING_POINTS.items():
-        initial = (start, topic_defaults.HAZARDS_WITH_GAPS) if name == hazards.SETTING else (start,)
+        initial = (start, topic_defaults.HAZARDS_WITH_GAPS) if name == HAZARD_POLICY else (start,)
         if format_setting(declared.get(name)) in initial and old.settings.get(name, start) != start:
             earlier[name] = old.settings[name]
     is_given = old.properties.get(GIVEN_HAZARDS) == "fail"
-    if had_gaps and not is_given and declared.get(hazards.SETTING) == topic_defaults.HAZARDS_WITH_GAPS:
-        earlier[hazards.SETTING] = old.settings.get(hazards.SETTING, topic_defaults.HAZARDS_WITH_GAPS)
-    deliberate = [hazards.SETTING] if had_gaps or is_given else []
+    if had_gaps and not is_given and declared.get(HAZARD_POLICY) == topic_defaults.HAZARDS_WITH_GAPS:
+        earlier[HAZARD_POLICY] = old.settings.get(HAZARD_POLICY, topic_defaults.HAZARDS_WITH_GAPS)
+    deliberate = [HAZARD_POLICY] if had_gaps or is_given else []
     settings = dict(derived.get("settings", {}))
     has_new_order = "order_by" in derived or STRATEGY in settings or request.choices.order_by == NONE
     outdated = [INFERRED, REPLICA_OF, ALIASES]
@@ -100,7 +99,7 @@ def keep_settings(
 
 def record_given(request: SetupRequest) -> dict[str, str]:
     """Return the properties of the log that `keep_settings` needs from a setup."""
-    return {GIVEN_HAZARDS: "fail"} if request.settings.get(hazards.SETTING) == "fail" else {}
+    return {GIVEN_HAZARDS: "fail"} if request.settings.get(HAZARD_POLICY) == "fail" else {}
 
 
 def _join(value: Any) -> Any:

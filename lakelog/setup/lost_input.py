@@ -20,7 +20,7 @@ from lakelog.setup.lost_rows import LostRows, find_lost_rows, list_gaps
 from lakelog.sources.files import inherited
 from lakelog.sources.files.remainder import list_missing, list_overwritten
 from lakelog.sources.protocol import normalize_location
-from lakelog.sources.table.lineage import pass_on_reads
+from lakelog.sources.table.lineage import build_reads_property
 
 if TYPE_CHECKING:
     from lakelog.api.topic import Topic
@@ -80,7 +80,7 @@ class LostInput:
         )
         properties |= skipped_input.build_property({source.identity: item.skipped for source, item in self._remainders})
         if any(source.delta_table for source, _ in self._remainders):
-            properties |= pass_on_reads(self._topic, self._end)
+            properties |= build_reads_property(self._topic, self._end)
         if self._rows is not None or self._inherited:
             rows = None if self._rows is None else self._rows.rows
             replaced_rows.set_aside(self._topic.log, rows, now=self._topic.clock())

@@ -16,7 +16,7 @@ from lakelog.ingest.inputs.plans import explain_frame
 from lakelog.ingest.inputs.tabular import CORRUPT, PROBLEM, TabularInput
 from lakelog.ingest.messages.kafka import DerivedTopic
 from lakelog.ingest.transforms.applying import TransformedInput, open_records
-from lakelog.ingest.transforms.doubts import list_doubts
+from lakelog.ingest.transforms.plan_warnings import list_plan_warnings
 from lakelog.ingest.transforms.volatile import find_volatile_results
 from lakelog.model.config import did_you_mean
 from lakelog.model.hints import name_option
@@ -74,7 +74,7 @@ def transform_sample(
         result = open_records(sampler.start_spark(), deliveries, FileOptions(), types)
         assert isinstance(result, TransformedInput)
         results[name] = result
-        warnings += list_doubts(transform, explain_frame(result.call_again()))
+        warnings += list_plan_warnings(transform, explain_frame(result.call_again()))
     layouts = list(map(_select_values, results.values()))
     schema: Any = functools.reduce(add_fields, [make_nullable(clean_names(rows.schema)) for rows in layouts])
     transformed = replace(

@@ -44,7 +44,7 @@ class Sample:
         infer_schema: Infers the schema under other date and number formats. None if the source takes no formats.
         open_formats: For each column whose format is not settled, the options to choose from.
         written_names: The names of columns as the source writes them, which may have spaces.
-        find_volatile: Lists the columns that a transform takes from the clock or from chance.
+        find_volatile: Lists the columns that a transform computes from the clock or at random.
     """
 
     schema: StructType

@@ -15,9 +15,7 @@ from lakelog.ingest.messages.decoding import Decoding
 from lakelog.ingest.messages.kafka import KafkaRecords
 from lakelog.log import ledger, withdrawn
 from lakelog.log.ledger import LedgerEntry, SourceToken
-from lakelog.log.source_positions import (
-    StreamingBatch,
-)
+from lakelog.log.source_positions import StreamingBatch
 from lakelog.log.stored_rows import LedgerRow
 from lakelog.model.mapping import RowMapping
 from lakelog.model.spark_functions import F

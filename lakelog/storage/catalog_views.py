@@ -9,7 +9,7 @@ from __future__ import annotations
 from collections.abc import Mapping
 from typing import TYPE_CHECKING
 
-from lakelog.model.names import quote_identifier, quote_literal
+from lakelog.model.names import format_properties, quote_identifier, quote_literal
 from lakelog.model.records import format_ddl
 from lakelog.model.table_comments import is_user_comment
 from lakelog.storage.errors import is_unsupported
@@ -66,13 +66,13 @@ def define(
     kept = _read_properties(spark, name)
     missing = {key: text for key, text in {**stored, MARK: mark}.items() if key not in kept}
     if missing:
-        spark.sql(f"ALTER VIEW {name} SET {_format_properties(missing)}")
+        spark.sql(f"ALTER VIEW {name} SET {format_properties(missing)}")
     if spark.catalog.getTable(name).description != comment:
         _set_comment(spark, name, comment)
 
 
 def _create(spark: SparkSession, name: str, query: str, comment: str, properties: Mapping[str, str]) -> None:
-    clauses = f"COMMENT {quote_literal(comment)} {_format_properties(properties)}"
+    clauses = f"COMMENT {quote_literal(comment)} {format_properties(properties)}"
     spark.sql(f"CREATE OR REPLACE VIEW {name} {clauses} AS {query}")
 
 
@@ -83,18 +83,13 @@ def _set_comment(spark: SparkSession, name: str, comment: str) -> None:
         spark.sql(f"COMMENT ON TABLE {name} IS {quote_literal(comment)}")
     except AnalysisException:
         # Open-source Spark allows that statement only on tables.
-        spark.sql(f"ALTER VIEW {name} SET {_format_properties({'comment': comment})}")
+        spark.sql(f"ALTER VIEW {name} SET {format_properties({'comment': comment})}")
 
 
 def _read_properties(spark: SparkSession, name: str) -> dict[str, str]:
     """Read the properties, except those in which Spark stores the view's definition."""
     rows = spark.sql(f"SHOW TBLPROPERTIES {name}").collect()
     return {key: text for key, text in rows if not key.startswith("view.")}
-
-
-def _format_properties(properties: Mapping[str, str]) -> str:
-    pairs = ", ".join(f"{quote_literal(key)} = {quote_literal(text)}" for key, text in properties.items())
-    return f"TBLPROPERTIES ({pairs})"
 
 
 def _comment_columns(spark: SparkSession, query: str, comments: Mapping[str, str]) -> str:

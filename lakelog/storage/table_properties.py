@@ -9,7 +9,7 @@ from typing import TYPE_CHECKING, TypeVar
 from lakelog.errors import Conflict, Damaged, InvalidConfig, NotFound
 from lakelog.model.config import Setting
 from lakelog.model.hints import command_hint
-from lakelog.model.names import TableRef, quote_literal
+from lakelog.model.names import TableRef, format_properties, quote_literal
 from lakelog.storage import commit_cache
 from lakelog.storage.catalog import join_split_values, split_long_values
 from lakelog.storage.commit_file import is_absent
@@ -167,8 +167,7 @@ def change(spark: SparkSession, table: TableRef, changes: Mapping[str, str | Non
     """Set properties, unsetting those given as None. Makes up to two commits, which abort concurrent writes."""
     to_set = split_long_values(spark, table, {name: value for name, value in changes.items() if value is not None})
     to_unset = [name for name, value in changes.items() if value is None]
-    pairs = ", ".join(f"{quote_literal(name)} = {quote_literal(value)}" for name, value in sorted(to_set.items()))
-    clauses = [f"SET TBLPROPERTIES ({pairs})"] if to_set else []
+    clauses = [f"SET {format_properties(to_set)}"] if to_set else []
     clauses += (
         [f"UNSET TBLPROPERTIES IF EXISTS ({', '.join(map(quote_literal, sorted(to_unset)))})"] if to_unset else []
     )

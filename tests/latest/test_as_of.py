@@ -156,7 +156,7 @@ def test_a_dump_ends_and_starts_periods_at_its_date(spark, cli, tmp_path, monkey
 def test_a_partial_update_applies_from_its_own_time(lake):
     topic = create_topic(lake, "DATE", "changed")
     rows = [{"id": key, "tier": "a", "changed": format_day(0)} for key in (1, 2, 3)]
-    # The third row is deleted and inserted anew on its first day, so the time of the load says nothing.
+    # The third row is deleted and inserted again on its first day, so the time of the load says nothing.
     replaced = [{**rows[2], "_tombstone": True}, {**rows[2], "tier": "b"}]
     topic.append([*rows, {"id": 2, "changed": format_day(2), "_tombstone": True}, *replaced])
     topic.append([{"id": key, "tier": "b", "_timestamp": format_day(5)} for key in (1, 2)], partial=True)

@@ -8,10 +8,7 @@ from lakelog import Lake
 from lakelog.log import ledger
 from lakelog.log.ledger import LedgerEntry, SourceToken
 from lakelog.log.loads import Appends
-from lakelog.log.source_positions import (
-    find_superseded,
-    parse_position,
-)
+from lakelog.log.source_positions import find_superseded, parse_position
 from lakelog.log.stored_rows import LedgerRow
 from lakelog.maintenance import ledger_trimming
 from lakelog.sources.jdbc.state import ReadState, read_last_state

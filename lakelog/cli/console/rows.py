@@ -90,9 +90,8 @@ def _format_csv_field(value: Any, *, quote: bool = False) -> str:
 
 def to_display_value(value: Any, data_type: Any) -> Any:
     """Convert a value for table or CSV output. Like `to_export_value`, except that decimals stay numbers."""
-    return (
-        Decimal(to_export_value(value, data_type)) if isinstance(value, Decimal) else to_export_value(value, data_type)
-    )
+    exported = to_export_value(value, data_type)
+    return Decimal(exported) if isinstance(value, Decimal) else exported
 
 
 def _require_unique_names(data_type: Any) -> None:

@@ -41,13 +41,7 @@ from lakelog.ingest.inputs.tabular import (
 from lakelog.ingest.limits import MAX_RECORD_BYTES, check_schema
 from lakelog.ingest.messages.decoding import Decoding
 from lakelog.ingest.messages.kafka import KafkaRecords
-from lakelog.ingest.options import (
-    FILE_OPTIONS,
-    CsvOptions,
-    FileFormat,
-    ValueFormats,
-    format_option,
-)
+from lakelog.ingest.options import FILE_OPTIONS, CsvOptions, FileFormat, ValueFormats, format_option
 from lakelog.ingest.request import FILE_NOTES, LEADING_ZEROS, PADDED_NUMBERS, RecordSource, Request
 from lakelog.ingest.values import leading_zeros
 from lakelog.ingest.values.texts import has_usual_spelling, is_number, is_parsed

@@ -19,16 +19,7 @@ from lakelog.ingest.messages.tables import TableChoice, list_tables, parse_origi
 from lakelog.ingest.messages.types import TypeCollector, collect_batches
 from lakelog.ingest.request import Request
 from lakelog.model import changes
-from lakelog.model.changes import (
-    CHANGE,
-    DELETE,
-    SKIPPED,
-    SNAPSHOT,
-    SNAPSHOT_END,
-    TOMBSTONE,
-    TRUNCATE,
-    build_header_sql,
-)
+from lakelog.model.changes import CHANGE, DELETE, SKIPPED, SNAPSHOT, SNAPSHOT_END, TOMBSTONE, TRUNCATE, build_header_sql
 from lakelog.model.mirroring import MirroredRanges
 from lakelog.model.origins import ChangeSummary, ServerProgress
 from lakelog.model.records import HEADERS, Types, build_schema, find_timestamp_problem, from_ms

@@ -34,7 +34,6 @@ if TYPE_CHECKING:
 
     from lakelog.model.topic_log import TopicLog
 
-SETTING = HAZARD_POLICY
 # The prefix of the bitmasks of absent value fields. Bit 0 of each is set if the record has no value at all.
 MASK_PREFIX = "absent_mask_"
 FIELDS_PER_MASK = 62
@@ -45,7 +44,7 @@ def prepare_checks(log: TopicLog, request: Request) -> DataFrame:
 
     Absent fields become bitmasks, which are NULL for explicit deletes.
     """
-    if log.config.text(SETTING) == "ignore":
+    if log.config.text(HAZARD_POLICY) == "ignore":
         return request.rows.drop(DOUBTFUL_DELETE, LEADING_ZEROS)
     rows = request.rows if is_reported(log.config, MISSED_DELETE) else request.rows.drop(DOUBTFUL_DELETE)
     if not request.all_columns_expected or request.partial or "absent" not in rows.columns:

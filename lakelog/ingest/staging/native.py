@@ -22,7 +22,7 @@ from lakelog.ingest.values.native import LineParser
 from lakelog.ingest.values.native_records import NewColumn, Record, RecordProblem
 from lakelog.model.expected_offsets import UNCONDITIONAL
 from lakelog.model.hazards import Hazard, apply_policy
-from lakelog.model.input_settings import ALIASES, parse_aliases
+from lakelog.model.input_settings import ALIASES, HAZARD_POLICY, parse_aliases
 from lakelog.model.problems import WRONG_FIELDS
 from lakelog.model.records import MAX_TIMESTAMP_MS, MIN_TIMESTAMP_MS
 from lakelog.model.segments import PartitionBatch
@@ -134,7 +134,7 @@ def stage_input(
     conditional = any(record.conditional for record in rows)
     of_rows = native_hazards.find_hazards(log, rows, collected, now, look_up=look_up, file=file)
     found = hazards.add_row_hazards(log, found, of_rows)
-    warnings = apply_policy(log, found) | ({} if log.config.text(hazards.SETTING) == "ignore" else zeros)
+    warnings = apply_policy(log, found) | ({} if log.config.text(HAZARD_POLICY) == "ignore" else zeros)
     return NativeBatch(rows, by_partition, shares, conditional, warnings)
 
 

@@ -8,7 +8,6 @@ from dataclasses import dataclass
 from typing import TYPE_CHECKING, Any
 
 from lakelog.ingest.columns import is_inferred, is_struct
-from lakelog.ingest.staging.hazards import SETTING
 from lakelog.ingest.values.numbers import INTEGERS
 from lakelog.model.config import INFERRED
 from lakelog.model.hazards import Hazard, allow_hint
@@ -17,6 +16,7 @@ from lakelog.model.input_settings import (
     ALLOWED_HAZARDS,
     EMPTY_ORDER,
     FUTURE_ORDER,
+    HAZARD_POLICY,
     PADDED_KEY,
     ROW_HAZARDS,
     TOTAL_ROW,
@@ -64,7 +64,7 @@ def list_fields(log: TopicLog, side: str) -> list[Field]:
 def plan_checks(log: TopicLog, *, is_csv: bool = False) -> Mapping[str, list[Field]]:
     """Return the columns to check for each hazard. A replica has none, because its database is right by definition."""
     config = log.config
-    if config.text(SETTING) == "ignore" or config.text("replica.of"):
+    if config.text(HAZARD_POLICY) == "ignore" or config.text("replica.of"):
         return {}
     keys = list_fields(log, "key")
     values = list_fields(log, "value")

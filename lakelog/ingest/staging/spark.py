@@ -30,11 +30,7 @@ from lakelog.model import limits
 from lakelog.model.config import LONG_MAX, TopicConfig
 from lakelog.model.expected_offsets import UNCONDITIONAL
 from lakelog.model.problems import WRONG_FIELDS_PREFIX
-from lakelog.model.records import (
-    build_not_null_sql,
-    build_timestamp,
-    measure_record,
-)
+from lakelog.model.records import build_not_null_sql, build_timestamp, measure_record
 from lakelog.model.row_rules import VIOLATIONS, RowRules, evaluate_rules, list_rule_input
 from lakelog.model.segments import PartitionBatch
 from lakelog.model.spark_functions import F

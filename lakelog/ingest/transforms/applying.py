@@ -15,7 +15,7 @@ from lakelog.ingest.limits import MAX_RECORD_BYTES, check_schema
 from lakelog.ingest.options import ValueFormats
 from lakelog.ingest.request import RecordSource
 from lakelog.ingest.transforms import calls, positions
-from lakelog.ingest.transforms.failures import blame_evaluation
+from lakelog.ingest.transforms.failures import translate_evaluation_errors
 from lakelog.ingest.transforms.typed_rows import TypedRows, read_typed_rows
 from lakelog.model import limits
 from lakelog.model.names import quote_identifier
@@ -34,7 +34,7 @@ if TYPE_CHECKING:
 
 # A sample has at most this many of the first deliveries, and as many of the last.
 SAMPLED_DELIVERIES = 10
-# Spark generates code for each delivery anew. For more small deliveries than this, that takes longer than it saves.
+# Spark compiles each delivery separately. For more small deliveries than this, that takes longer than it saves.
 COMPILED_DELIVERIES = 4
 
 
@@ -143,7 +143,7 @@ class _Application:
             rows = self._call()
         check_schema(rows.schema)
         with (
-            blame_evaluation(self._transform, self._first if self._is_single else None),
+            translate_evaluation_errors(self._transform, self._first if self._is_single else None),
             _use_settings(spark, {} if self._is_single else self._sizes),
         ):
             with session_conf.run_foreign_query(spark):

@@ -11,7 +11,7 @@ from typing import TYPE_CHECKING
 from lakelog.ingest.files.file_order import format_file_path
 from lakelog.ingest.inputs.tabular import SRC
 from lakelog.ingest.sharing import MustSplit
-from lakelog.ingest.transforms.failures import blame_code, reject_result
+from lakelog.ingest.transforms.failures import reject_result, translate_code_errors
 from lakelog.ingest.transforms.importing import load_function
 from lakelog.model import limits
 from lakelog.model.names import quote_literal
@@ -54,7 +54,7 @@ def call_on_each(transform: Transform, rows: DataFrame, sizes: Mapping[str, int]
         _check_columns(transform, rows, result)
         if may_split and result.dtypes != first.dtypes:
             raise MustSplit("the transform gives them different columns", [format_file_path(name)])
-    with blame_code(transform):
+    with translate_code_errors(transform):
         named = [result.selectExpr("*", f"{quote_literal(name)} AS {SRC}") for name, result in results.items()]
         return move_frame(_combine(named), rows.sparkSession)
 
@@ -93,12 +93,12 @@ def _hand_to_user(rows: DataFrame) -> DataFrame:
 def _call(transform: Transform, function: Function, rows: DataFrame, name: str | None) -> DataFrame:
     from pyspark.sql import DataFrame
 
-    with blame_code(transform, name), own_session.leave_scope(), frames.activate_session(rows.sparkSession):
+    with translate_code_errors(transform, name), own_session.leave_scope(), frames.activate_session(rows.sparkSession):
         result: object = function(rows)
         if isinstance(result, DataFrame) and not result.isStreaming:
-            names = Counter(map(str.lower, result.columns))
-            # The next call may replace a temporary view that this result reads.
-            return result if names.total() > len(names) else pin_frame(result)
+            # The next call may replace a temporary view that this result reads. A result with repeated names cannot
+            # be pinned, and `_check_columns` rejects it.
+            return result if _list_repeated_names(result) else pin_frame(result)
     kind = "a stream" if isinstance(result, DataFrame) else f"{type(result).__module__}.{type(result).__name__}"
     raise reject_result(
         transform,
@@ -107,16 +107,19 @@ def _call(transform: Transform, function: Function, rows: DataFrame, name: str |
     )
 
 
+def _list_repeated_names(result: DataFrame) -> list[str]:
+    return [name for name, count in Counter(map(str.lower, result.columns)).items() if count > 1]
+
+
 def _check_columns(transform: Transform, given: DataFrame, result: DataFrame) -> None:
-    names = Counter(map(str.lower, result.columns))
-    if repeated := [name for name, count in names.items() if count > 1]:
+    if repeated := _list_repeated_names(result):
         raise reject_result(
             transform,
             f"returned several columns named {', '.join(repeated)}.",
             f"Rename or drop all but one. A join by name, such as df.join(other, {repeated[0]!r}), keeps only one.",
         )
     for name, purpose in REQUIRED_COLUMNS.items():
-        if name in given.columns and name not in names:
+        if name in given.columns and name not in map(str.lower, result.columns):
             fix = f'Pass it on, as in df.select(..., "{name}"). It does not become a column of the table.'
             raise reject_result(transform, f"dropped the column {name}, which {purpose}.", fix)
 

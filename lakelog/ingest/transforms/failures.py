@@ -37,7 +37,7 @@ def reject_result(transform: Transform, problem: str, fix: str) -> InvalidReques
 
 
 @contextlib.contextmanager
-def blame_code(transform: Transform, delivery: str | None = None) -> Iterator[None]:
+def translate_code_errors(transform: Transform, delivery: str | None = None) -> Iterator[None]:
     """Translate whatever the user's code raises in a block, unless Spark itself has failed."""
     try:
         yield
@@ -48,7 +48,7 @@ def blame_code(transform: Transform, delivery: str | None = None) -> Iterator[No
 
 
 @contextlib.contextmanager
-def blame_evaluation(transform: Transform, delivery: str | None) -> Iterator[None]:
+def translate_evaluation_errors(transform: Transform, delivery: str | None) -> Iterator[None]:
     """Translate the failure of a UDF or an expression while Spark computes the function's result."""
     try:
         with tables.translate_input_errors():

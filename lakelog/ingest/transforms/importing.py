@@ -15,7 +15,7 @@ from pathlib import Path
 from typing import Any, NamedTuple
 
 from lakelog.errors import NOTHING_WRITTEN, InvalidConfig
-from lakelog.ingest.transforms.failures import blame_code, is_installed
+from lakelog.ingest.transforms.failures import is_installed, translate_code_errors
 from lakelog.model.config import did_you_mean
 from lakelog.model.transform import TRANSFORM, Function, Transform, unwrap_function
 
@@ -88,7 +88,7 @@ def _import_module(transform: Transform, name: str) -> object:
     if beside and beside.origin and package in sys.modules:
         if os.path.realpath(_find_root(package) or os.sep) != os.path.realpath(transform.folder):
             raise _reject(transform, f"Python has another module named {package}.", f"Rename {beside.origin}.")
-    with blame_code(transform):
+    with translate_code_errors(transform):
         try:
             return importlib.import_module(name)
         except ModuleNotFoundError as error:

@@ -11,11 +11,10 @@ from lakelog.ingest.inputs.unordered import PLACE
 from lakelog.ingest.messages.kafka import KafkaRecords
 from lakelog.ingest.messages.options import KEY_IDENTIFIES_ROW
 from lakelog.ingest.transforms.failures import reject_result
-from lakelog.model.mapping import RowMapping, find_references
+from lakelog.model.mapping import RowMapping, find_references, parse_output_name
 from lakelog.model.names import quote_identifier
 from lakelog.model.records import Types
 from lakelog.model.spark_functions import F
-from lakelog.model.sql_tokens import tokenize
 from lakelog.model.text import format_count
 from lakelog.model.transform import POSITION, Deliveries, Transform
 
@@ -36,7 +35,7 @@ def find_message_key(deliveries: Deliveries, mapping: RowMapping, types: Types) 
     known = {fold_name(name): name for name in deliveries.transform.input_types}
     key = mapping.trace_columns(fields)
     for expression in mapping.computed:
-        for name in fields.keys() & tokenize(expression)[-1].path[-1:]:
+        if (name := parse_output_name(expression)) in fields:
             key |= {path[0]: fields[name] for path in find_references(expression) if fold_name(path[0]) in known}
     return {known.get(fold_name(name), name): data_type for name, data_type in key.items()}
 

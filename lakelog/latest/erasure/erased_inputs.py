@@ -19,11 +19,7 @@ from lakelog.latest.erasure import erased
 from lakelog.latest.erasure.erased import Erasure, Note
 from lakelog.log import ledger
 from lakelog.log.ledger import LedgerEntry, SourceToken
-from lakelog.log.source_positions import (
-    ChangeStreamOffsets,
-    KafkaOffsets,
-    TableVersion,
-)
+from lakelog.log.source_positions import ChangeStreamOffsets, KafkaOffsets, TableVersion
 from lakelog.log.stored_rows import select_entries
 from lakelog.log.tokens import read_token_rows
 from lakelog.metadata.tail import LogEnd, read_log_end

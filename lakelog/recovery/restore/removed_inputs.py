@@ -10,9 +10,7 @@ from urllib.parse import unquote
 from lakelog.errors import InvalidRequest
 from lakelog.log import ledger, withdrawn
 from lakelog.log.loads import Appends
-from lakelog.log.source_positions import (
-    TableVersion,
-)
+from lakelog.log.source_positions import TableVersion
 from lakelog.log.stored_rows import LedgerRow
 from lakelog.model.hints import spell_command
 from lakelog.model.loads import SHORT_ID_LENGTH, Load

@@ -25,7 +25,6 @@ from lakelog.sources.kafka.source import KafkaSource
 # The topic setting that ties a topic to its table.
 REPLICA_OF = "replica.of"
 
-
 # The settings that a database gives all its tables, and that a table's own section can replace.
 SHARED_TYPES: Mapping[str, SettingType] = {
     "key_columns": list,

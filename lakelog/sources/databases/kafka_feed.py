@@ -20,9 +20,7 @@ from lakelog.ingest.messages.routing import NAMELESS
 from lakelog.ingest.messages.tables import parse_origin
 from lakelog.log import ledger
 from lakelog.log.ledger import LedgerEntry, SourceToken
-from lakelog.log.source_positions import (
-    ChangeStreamOffsets,
-)
+from lakelog.log.source_positions import ChangeStreamOffsets
 from lakelog.metadata.tail import read_log_end
 from lakelog.model.hints import compare_hint
 from lakelog.model.spark_functions import F

@@ -202,7 +202,7 @@ def build_changed_error(source: DirectorySettings, file: File, entry: LedgerEntr
         fixes.append("Otherwise restore the old content or move the file out of the directory.")
     else:
         fixes.append(
-            f"To pass over the new content, set {locate_source_option('exclude', list_exclude(file.name))}. If new"
+            f"To skip the new content, set {locate_source_option('exclude', list_exclude(file.name))}. If new"
             f" deliveries reuse old names, set {_spell_order(MODIFIED)}."
         )
     return Refused(

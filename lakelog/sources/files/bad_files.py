@@ -111,7 +111,7 @@ def _is_broken(topic: Topic, source: DirectorySettings, file: File, contents: Co
 def explain_stop(
     error: LakelogError, topic: str, source: DirectorySettings, delivery: Delivery, *, waiting: int
 ) -> None:
-    """Make an input error name its file, and say how to pass over it. ``waiting`` counts the files that are left."""
+    """Make an input error name its file, and say how to skip it. ``waiting`` counts the files that are left."""
     names_file = bool(list_culprits(error))
     error.details = {**error.details, "source": str(source), "file": delivery.name}
     if not names_file:
@@ -125,7 +125,7 @@ def explain_stop(
     exclude = advice.list_exclude(delivery.name)
     # A database's exclude names tables.
     if "exclude" not in error.details and (source.declared or not source.is_change_stream):
-        stop += f" To pass over it, and any later file of that name, set {locate_source_option('exclude', exclude)}."
+        stop += f" To skip it, and any later file of that name, set {locate_source_option('exclude', exclude)}."
     extend_message(error, after=stop)
 
 

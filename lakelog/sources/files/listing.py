@@ -223,7 +223,7 @@ def _translate_read_errors(file: File) -> Iterator[None]:
     except OSError as error:
         raise NotReady(
             f"{file.path} cannot be read: {error}. The file was not appended.",
-            fix=f"To pass over it, add its name to {locate_source_option('exclude')}.",
+            fix=f"To skip it, add its name to {locate_source_option('exclude')}.",
         ) from error
 
 

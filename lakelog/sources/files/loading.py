@@ -17,7 +17,7 @@ from lakelog.log.ledger import LedgerEntry, SourceToken
 from lakelog.log.loads import Appends
 from lakelog.metadata.tail import read_log_end
 from lakelog.model.hazards import Hazard, apply_policy, is_reported, locate_hazard
-from lakelog.model.input_settings import ALLOWED_HAZARDS, UNSYNCED_DUMP
+from lakelog.model.input_settings import ALLOWED_HAZARDS, HAZARD_POLICY, UNSYNCED_DUMP
 from lakelog.model.mapping import DMS
 from lakelog.model.results import Appended, Taken, TakenBatch
 from lakelog.model.text import format_count
@@ -258,7 +258,7 @@ class _Loader:
     def _get_order_warnings(self, batch: Sequence[Load]) -> dict[str, int]:
         """Return the plan's first warning about a batch. Under random names, every other file would have one."""
         warning = next(filter(None, (self.listing.plan.warnings.get(load.delivery.name) for load in batch)), None)
-        return {warning: 0} if warning and self.topic.config.text("input.hazards") != "ignore" else {}
+        return {warning: 0} if warning and self.topic.config.text(HAZARD_POLICY) != "ignore" else {}
 
     def _may_have_wrong_row(self, file: File, start: LedgerEntry) -> bool:
         """Return whether loading a half-uploaded CSV file may have left a row that the whole file will not replace.

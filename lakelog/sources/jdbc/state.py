@@ -15,9 +15,7 @@ from typing import TYPE_CHECKING, Any
 
 from lakelog.log import ledger
 from lakelog.log.ledger import LedgerEntry, SourceToken
-from lakelog.log.source_positions import (
-    DatabaseRead,
-)
+from lakelog.log.source_positions import DatabaseRead
 from lakelog.model.topic_log import TopicLog
 
 if TYPE_CHECKING:

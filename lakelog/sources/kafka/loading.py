@@ -23,9 +23,7 @@ from lakelog.ingest.messages.kafka import KafkaRecords
 from lakelog.log import bronze, ledger, withdrawn
 from lakelog.log.append import AppendOptions
 from lakelog.log.ledger import SourceToken
-from lakelog.log.source_positions import (
-    KafkaOffsets,
-)
+from lakelog.log.source_positions import KafkaOffsets
 from lakelog.log.state import change_state, require_writable
 from lakelog.metadata.skipped_input import read_skipped
 from lakelog.metadata.tail import LogEnd, read_log_end

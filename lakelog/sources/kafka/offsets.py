@@ -7,9 +7,7 @@ from dataclasses import dataclass, field
 
 from lakelog.errors import NOTHING_WRITTEN, InvalidConfig, InvalidRequest, Refused
 from lakelog.log.ledger import LedgerEntry
-from lakelog.log.source_positions import (
-    KafkaOffsets,
-)
+from lakelog.log.source_positions import KafkaOffsets
 from lakelog.model.hints import locate_source_option, spell_source_option
 from lakelog.model.text import choose_hint, format_count
 from lakelog.sources.kafka.settings import KafkaSettings

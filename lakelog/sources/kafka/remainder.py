@@ -8,9 +8,7 @@ from typing import TYPE_CHECKING
 from lakelog.api.topic import Topic
 from lakelog.ingest.inputs.mapping import translate_mapping_errors
 from lakelog.ingest.messages.decoding import Decoding
-from lakelog.log.source_positions import (
-    KafkaOffsets,
-)
+from lakelog.log.source_positions import KafkaOffsets
 from lakelog.log.stored_rows import LedgerRow
 from lakelog.metadata.skipped_input import Skipped
 from lakelog.model.spark_functions import F

@@ -1,4 +1,4 @@
-"""Judge a commit by what it did to the table's rows.
+"""Classify a commit by what it did to the table's rows.
 
 Delta's protocol leaves ``commitInfo`` to each writer. Trino's insert is a WRITE without a mode, and Delta Kernel's
 CREATE TABLE can have rows. So a name and its metrics count only if they prove the commit's kind, and otherwise its
@@ -36,7 +36,7 @@ COMMITS_PER_READ = 200
 class Kind(enum.Enum):
     """What a commit did."""
 
-    UPKEEP = "changed no row"
+    MAINTENANCE = "changed no row"
     METADATA = "changed no file, but may have dropped or renamed a column"
     APPEND = "only added rows"
     REMOVAL = "only removed rows"
@@ -112,11 +112,11 @@ class Commit:
 
 
 def read_commits(spark: SparkSession, table: TableRef, limit: int = EXAMINED_COMMITS) -> dict[int, Commit]:
-    """Read and judge a table's newest commits. See `judge_commits`."""
-    return judge_commits(spark, table, tables.read_history(spark, table, limit))
+    """Read and classify a table's newest commits. See `classify_commits`."""
+    return classify_commits(spark, table, tables.read_history(spark, table, limit))
 
 
-def judge_commits(
+def classify_commits(
     spark: SparkSession | None, table: TableRef, rows: Iterable[Any], location: str | None = None
 ) -> dict[int, Commit]:
     """Return the commits in some rows of the history by version, oldest first.
@@ -124,29 +124,29 @@ def judge_commits(
     Cost: `read_actions` for the commits whose names prove nothing.
     """
     ordered = sorted(map(Commit, rows), key=lambda commit: commit.version)
-    commits = {commit.version: replace(commit, kind=_judge_name(commit)) for commit in ordered}
+    commits = {commit.version: replace(commit, kind=_classify_by_name(commit)) for commit in ordered}
     unknown = [version for version, commit in commits.items() if commit.kind is Kind.UNKNOWN]
     for start in range(0, len(unknown), COMMITS_PER_READ):
         found = read_actions(spark, table, unknown[start : start + COMMITS_PER_READ], location) or {}
         for version, actions in found.items():
-            commits[version] = replace(commits[version], kind=_judge_actions(commits[version], actions))
+            commits[version] = replace(commits[version], kind=_classify_by_actions(commits[version], actions))
     return commits
 
 
-def _judge_name(commit: Commit) -> Kind:
+def _classify_by_name(commit: Commit) -> Kind:
     operation = commit.operation
     if commit.version == 0:
         return Kind.APPEND if commit.get_metric("numOutputRows", "numAddedRows") else Kind.UNKNOWN
     if preserves_data(commit.row):
-        return Kind.UPKEEP
+        return Kind.MAINTENANCE
     if operation.startswith(COLUMN_OPERATIONS):
         return Kind.METADATA
     if operation in ("DELETE", "TRUNCATE"):
-        return Kind.UPKEEP if _are_zero(commit, "numDeletedRows", "numRemovedFiles") else Kind.REMOVAL
+        return Kind.MAINTENANCE if _are_zero(commit, "numDeletedRows", "numRemovedFiles") else Kind.REMOVAL
     if commit.is_restore or commit.get_metric("numUpdatedRows", "numTargetRowsUpdated"):
         return Kind.REWRITE
     if operation == "MERGE":
-        return _judge_merge(commit)
+        return _classify_merge(commit)
     if operation == "COPY INTO" or (operation in APPEND_OPERATIONS and commit.mode in ("append", "errorifexists")):
         return Kind.APPEND
     if commit.mode == "overwrite" and commit.get_metric("numOutputRows", "numAddedRows") == 0:
@@ -154,9 +154,9 @@ def _judge_name(commit: Commit) -> Kind:
     return Kind.UNKNOWN
 
 
-def _judge_merge(commit: Commit) -> Kind:
+def _classify_merge(commit: Commit) -> Kind:
     if _are_zero(commit, "numTargetRowsInserted", "numTargetRowsUpdated"):
-        return Kind.UPKEEP if _are_zero(commit, "numTargetRowsDeleted") else Kind.REMOVAL
+        return Kind.MAINTENANCE if _are_zero(commit, "numTargetRowsDeleted") else Kind.REMOVAL
     # A stream that drops duplicates writes with an insert-only MERGE.
     if _are_zero(commit, "numTargetRowsUpdated", "numTargetRowsDeleted", "numTargetFilesRemoved"):
         return Kind.APPEND
@@ -167,7 +167,7 @@ def _are_zero(commit: Commit, *names: str) -> bool:
     return all(commit.get_metric(name) == 0 for name in names)
 
 
-def _judge_actions(commit: Commit, actions: Actions) -> Kind:
+def _classify_by_actions(commit: Commit, actions: Actions) -> Kind:
     if actions.removes:
         if actions.adds_no_rows:
             return Kind.REMOVAL
@@ -176,16 +176,16 @@ def _judge_actions(commit: Commit, actions: Actions) -> Kind:
     if actions.adds:
         return Kind.APPEND
     was_empty = commit.version == 0 or (commit.is_overwrite and "COLUMN" not in commit.operation)
-    return Kind.METADATA if actions.has_metadata and not was_empty else Kind.UPKEEP
+    return Kind.METADATA if actions.has_metadata and not was_empty else Kind.MAINTENANCE
 
 
 def needs_load(source: TableSettings, commit: Commit) -> bool:
     """Return whether a commit may have records for the topic. Trimming a table of events has none."""
-    return commit.kind is not Kind.UPKEEP and not (source.removed_rows == IGNORE and commit.kind is Kind.REMOVAL)
+    return commit.kind is not Kind.MAINTENANCE and not (source.removed_rows == IGNORE and commit.kind is Kind.REMOVAL)
 
 
 def are_due_to_pass(source: TableSettings, commits: Collection[Commit]) -> bool:
-    """Return whether the unread commits are only upkeep, such as VACUUM, and one is old by the system's clock."""
+    """Return whether the unread commits are only maintenance, such as VACUUM, and one is old by the system's clock."""
     cutoff = time.time_ns() / 1e9 - PASS_OVER_SECONDS
-    is_upkeep = not any(needs_load(source, commit) for commit in commits)
-    return is_upkeep and any(commit.ms / 1000 < cutoff for commit in commits)
+    is_maintenance = not any(needs_load(source, commit) for commit in commits)
+    return is_maintenance and any(commit.ms / 1000 < cutoff for commit in commits)

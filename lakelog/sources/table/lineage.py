@@ -17,9 +17,7 @@ from lakelog.log.stored_rows import select_entries
 from lakelog.log.tokens import read_token_rows
 from lakelog.metadata.tail import LogEnd
 from lakelog.model.names import TableRef
-from lakelog.sources.table.commits import (
-    Commit,
-)
+from lakelog.sources.table.commits import Commit
 from lakelog.sources.table.settings import TableSettings
 from lakelog.storage import table_properties, tables
 from lakelog.storage.local_tables import try_read
@@ -71,7 +69,7 @@ def find_earlier_read(
     return next((read for read in reads if is_same_table(topic.spark, source.ref, detail, read.entry)), None)
 
 
-def pass_on_reads(topic: Topic, end: LogEnd) -> dict[str, str]:
+def build_reads_property(topic: Topic, end: LogEnd) -> dict[str, str]:
     """Return the property with which a topic's replacement recognizes the tables that the topic has read."""
     states = {read.entry.content: read.entry.more for read in reversed(_list_reads(topic, end))}
     return {INHERITED_READS: json.dumps(states)} if states else {}

@@ -12,9 +12,7 @@ from lakelog.sources.append import try_append, try_record
 from lakelog.sources.files import bad_files
 from lakelog.sources.files.batches import split_batch
 from lakelog.sources.protocol import ProgressCallback, build_batch, ignore_progress
-from lakelog.sources.table.commits import (
-    are_due_to_pass,
-)
+from lakelog.sources.table.commits import are_due_to_pass
 from lakelog.sources.table.guesses import find_due_warning
 from lakelog.sources.table.position import find_position, report_versions
 from lakelog.sources.table.reading import Records, VersionReader

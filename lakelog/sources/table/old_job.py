@@ -16,11 +16,7 @@ from lakelog.model.results.databases import ERASED
 from lakelog.model.spark_functions import F
 from lakelog.model.text import format_count
 from lakelog.publishing.conversion import to_topic_name
-from lakelog.sources.table.commits import (
-    EXAMINED_COMMITS,
-    Commit,
-    read_commits,
-)
+from lakelog.sources.table.commits import EXAMINED_COMMITS, Commit, read_commits
 from lakelog.sources.table.guesses import CONFIRMED, find_origin
 from lakelog.sources.table.remainder import read_records
 from lakelog.sources.table.removals import Choice, spell_choice

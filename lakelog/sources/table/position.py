@@ -9,9 +9,7 @@ from typing import TYPE_CHECKING, Any
 from lakelog.errors import NOTHING_WRITTEN, Refused
 from lakelog.log import ledger
 from lakelog.log.ledger import LedgerEntry
-from lakelog.log.source_positions import (
-    TableVersion,
-)
+from lakelog.log.source_positions import TableVersion
 from lakelog.metadata.commit_metadata import describe_commit
 from lakelog.metadata.skipped_input import read_skipped
 from lakelog.metadata.tail import read_log_end
@@ -19,12 +17,7 @@ from lakelog.model.hints import spell_option
 from lakelog.model.results import Taken, TakenBatch
 from lakelog.sources.moved import require_unmoved
 from lakelog.sources.protocol import build_result
-from lakelog.sources.table.commits import (
-    Commit,
-    Kind,
-    judge_commits,
-    needs_load,
-)
+from lakelog.sources.table.commits import Commit, Kind, classify_commits, needs_load
 from lakelog.sources.table.guesses import KEPT_KEYS, find_due_warning
 from lakelog.sources.table.lineage import EXTRA_HISTORY, find_earlier_read, get_table_id, is_same_table
 from lakelog.sources.table.settings import IGNORE, TableSettings
@@ -158,7 +151,7 @@ def read_later_commits(topic: Topic, source: TableSettings, consumed: int, locat
             name="SOURCE_EXPIRED",
             source=str(source),
         )
-    return judge_commits(topic.spark, source.ref, [commits[version] for version in wanted], location)
+    return classify_commits(topic.spark, source.ref, [commits[version] for version in wanted], location)
 
 
 def select_pending(

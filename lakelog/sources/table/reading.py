@@ -12,13 +12,7 @@ from lakelog.errors import Invalid, LakelogError, NotFound, Refused
 from lakelog.ingest.inputs.mapping import translate_mapping_errors
 from lakelog.metadata.commit_effects import read_effect
 from lakelog.model.hints import locate_source_option
-from lakelog.sources.table.appends import (
-    VERSION,
-    extend_columns,
-    find_schema_version,
-    list_file_names,
-    read_appends,
-)
+from lakelog.sources.table.appends import VERSION, extend_columns, find_schema_version, list_file_names, read_appends
 from lakelog.sources.table.changes import (
     build_records,
     count_outdated_keys,
@@ -27,10 +21,7 @@ from lakelog.sources.table.changes import (
     has_repeated_keys,
     select_new_rows,
 )
-from lakelog.sources.table.commits import (
-    Commit,
-    Kind,
-)
+from lakelog.sources.table.commits import Commit, Kind
 from lakelog.sources.table.guesses import KEPT_KEYS, REWRITTEN_ROWS
 from lakelog.sources.table.position import TablePosition, advise_reload
 from lakelog.sources.table.removals import (
@@ -160,7 +151,7 @@ class VersionReader:
                 return self._add_warnings(build_records(changes, tombstones), version, warnings)
         return Records(rows, [version], [describe_missed_removals(source, former)])
 
-    def _pass_removal(self, version: int) -> Records:
+    def _skip_removal(self, version: int) -> Records:
         """Load nothing for a version that only trimmed a table of events."""
         warnings = [describe_kept_keys(self.topic, self.source, version)] if self.due_warning == KEPT_KEYS else []
         return self._add_warnings(None, version, warnings)
@@ -172,7 +163,7 @@ class VersionReader:
         commit = self.position.commits[version]
         keeps_keys = source.removed_rows == IGNORE
         if keeps_keys and commit.kind is Kind.REMOVAL:
-            return self._pass_removal(version)
+            return self._skip_removal(version)
         if keeps_keys and corrects_reverted_batch(self.topic, source, commit):
             rows = self._add_later_columns(read_written(spark, source.ref, version), version)
             return Records(self._drop_erased(rows), [version])
@@ -181,10 +172,10 @@ class VersionReader:
             return Records(None, [version])
         if changes is None and commit.kind is Kind.UNKNOWN:
             compared = compare_rows(spark, source.ref, version)
-            if compared.kind is Kind.UPKEEP:
+            if compared.kind is Kind.MAINTENANCE:
                 return Records(None, [version])
             if keeps_keys and compared.kind is Kind.REMOVAL:
-                return self._pass_removal(version)
+                return self._skip_removal(version)
             if compared.kind is Kind.APPEND:
                 changes = compared.changes
         return self._reload(commit) if changes is None else self._read_changes(commit, changes)
@@ -197,7 +188,7 @@ class VersionReader:
             if changes.removed.isEmpty():
                 return Records(None if changes.is_empty else added, [version])
             if self.source.removed_rows == IGNORE and select_new_rows(changes).isEmpty():
-                return self._pass_removal(version)
+                return self._skip_removal(version)
         return self._convert(Changes(changes.removed, added), before=version - 1, after=version)
 
     def _reload(self, commit: Commit) -> Records:

@@ -13,9 +13,7 @@ from lakelog.ingest.inputs.tabular import SRC
 from lakelog.ingest.transforms.applying import open_records
 from lakelog.log.ledger import to_entry
 from lakelog.log.loads import Appends
-from lakelog.log.source_positions import (
-    TableVersion,
-)
+from lakelog.log.source_positions import TableVersion
 from lakelog.log.stored_rows import LedgerRow
 from lakelog.metadata.skipped_input import read_skipped
 from lakelog.model.hints import locate_source_option
@@ -23,12 +21,7 @@ from lakelog.model.spark_functions import F
 from lakelog.recovery.restore.removed_inputs import Directories
 from lakelog.sources.remainder import Remainder
 from lakelog.sources.table.actions import list_added_files
-from lakelog.sources.table.commits import (
-    Commit,
-    Kind,
-    judge_commits,
-    needs_load,
-)
+from lakelog.sources.table.commits import Commit, Kind, classify_commits, needs_load
 from lakelog.sources.table.lineage import EXTRA_HISTORY, is_same_table
 from lakelog.sources.table.position import find_position
 from lakelog.sources.table.reverted import drop_reverted_events, list_reverted_versions
@@ -97,7 +90,7 @@ def select_expired_versions(
     oldest = min(int(entry.name) for entry in entries)
     count = tables.read_latest_version(spark, source.ref) - oldest + EXTRA_HISTORY
     rows = [row for row in tables.read_history(spark, source.ref, count) if row["version"] > oldest]
-    commits = judge_commits(spark, source.ref, rows, detail["location"])
+    commits = classify_commits(spark, source.ref, rows, detail["location"])
     if oldest < 0 and source.starting_version is None:
         return _select_trimmed(source, entries, commits)
 

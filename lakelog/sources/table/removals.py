@@ -9,14 +9,10 @@ from lakelog.errors import Refused
 from lakelog.metadata.adoption import ADOPTED_TABLE
 from lakelog.model.hints import locate_source_option, spell_command, spell_option, spell_source_option
 from lakelog.model.text import choose_hint, choose_source_hint, format_count
-from lakelog.sources.table.commits import (
-    Commit,
-    Kind,
-    read_commits,
-)
+from lakelog.sources.table.commits import Commit, Kind, read_commits
 from lakelog.sources.table.guesses import needs_confirmation
 from lakelog.sources.table.settings import DELETE, IGNORE, TableSettings
-from lakelog.sources.table.versions import settle_kind
+from lakelog.sources.table.versions import resolve_kind
 
 if TYPE_CHECKING:
     from pyspark.sql import SparkSession
@@ -74,7 +70,9 @@ def _find_rewrite(spark: SparkSession, source: TableSettings) -> Commit | None:
     commits = [commit for commit in history if commit.may_remove_rows and not commit.is_restore]
     known = [commit for commit in commits if commit.kind is Kind.REWRITE]
     unknown = [commit for commit in commits if commit.kind is Kind.UNKNOWN][:COMPARED_COMMITS]
-    return next((commit for commit in known or unknown if settle_kind(spark, source.ref, commit) is Kind.REWRITE), None)
+    return next(
+        (commit for commit in known or unknown if resolve_kind(spark, source.ref, commit) is Kind.REWRITE), None
+    )
 
 
 def check_deletes(topic: Topic, source: TableSettings, version: int, signs: Sequence[str]) -> str:

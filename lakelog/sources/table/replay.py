@@ -13,17 +13,12 @@ from lakelog.errors import NOTHING_WRITTEN, InvalidConfig
 from lakelog.ingest.inputs.opening import FileOptions
 from lakelog.ingest.inputs.tabular import SRC
 from lakelog.log.ledger import LedgerEntry, SourceToken
-from lakelog.log.source_positions import (
-    TableVersion,
-)
+from lakelog.log.source_positions import TableVersion
 from lakelog.metadata.tail import read_log_end
 from lakelog.model.spark_functions import F
 from lakelog.sources.append import try_record
 from lakelog.sources.replay import ONLY_PARTITION, Part, Position, Replay
-from lakelog.sources.table.commits import (
-    Kind,
-    read_commits,
-)
+from lakelog.sources.table.commits import Kind, read_commits
 from lakelog.sources.table.position import NO_VERSION, read_last_entry
 from lakelog.sources.table.settings import IGNORE, TableSettings
 from lakelog.sources.table.versions import get_file_metadata

@@ -13,23 +13,18 @@ from typing import TYPE_CHECKING, NamedTuple
 
 from lakelog.errors import NotFound
 from lakelog.log.loads import Appends
-from lakelog.log.source_positions import (
-    TableVersion,
-)
+from lakelog.log.source_positions import TableVersion
 from lakelog.metadata.adoption import Takeover
 from lakelog.metadata.commit_metadata import is_restore
 from lakelog.model.hints import spell_command, spell_option
 from lakelog.model.loads import SHORT_ID_LENGTH
 from lakelog.model.names import parse_table_version
 from lakelog.model.spark_functions import F
-from lakelog.sources.table.commits import (
-    Kind,
-    judge_commits,
-)
+from lakelog.sources.table.commits import Kind, classify_commits
 from lakelog.sources.table.position import NO_VERSION, TablePosition, find_consumed_version
 from lakelog.sources.table.removals import spell_revert
 from lakelog.sources.table.settings import IGNORE, TableSettings
-from lakelog.sources.table.versions import compare_files, settle_kind
+from lakelog.sources.table.versions import compare_files, resolve_kind
 from lakelog.storage import change_feed, history, tables
 
 if TYPE_CHECKING:
@@ -88,14 +83,14 @@ def _describe(topic: Topic, source: TableSettings, commit: Row) -> Restore:
         undone = commits.filter(F.col("version").between(target + 1, version - 1)).collect()
     rewrites = [
         item
-        for item in judge_commits(topic.spark, source.ref, undone).values()
-        if item.kind not in (Kind.UPKEEP, Kind.APPEND)
+        for item in classify_commits(topic.spark, source.ref, undone).values()
+        if item.kind not in (Kind.MAINTENANCE, Kind.APPEND)
     ]
     is_complete = len(undone) == version - target - 1
     only_takes_back = (
         source.removed_rows == IGNORE
         and is_complete
-        and all(settle_kind(topic.spark, source.ref, item) is Kind.REMOVAL for item in rewrites)
+        and all(resolve_kind(topic.spark, source.ref, item) is Kind.REMOVAL for item in rewrites)
     )
     if only_takes_back and rewrites:
         # Events that were trimmed before the first read return as new ones.

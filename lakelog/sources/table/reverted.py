@@ -1,6 +1,6 @@
 """Keep reverted versions out of a topic that ``init --replace`` has set up again.
 
-A source that reads version by version passes over them. A read of the whole table would include their rows. From a
+A source that reads version by version skips them. A read of the whole table would include their rows. From a
 table of events, those rows are subtracted. A table of current rows has lost the rows that they replaced, so it is read
 as it was before the first reverted version, and version by version from there.
 """
@@ -35,7 +35,7 @@ if TYPE_CHECKING:
 def list_reverted_versions(topic: Topic, source: TableSettings, inherited: Skipped) -> Skipped:
     """Return the table's first id and the number of each reverted version that a replacement can keep out, by name.
 
-    The older half is given up as long as the table no longer has what it takes to tell their changes apart.
+    If the table can no longer separate their changes from the others, try again with only the newer half of them.
     """
     appends = Appends(topic.log)
     first_read = find_first_read(appends, source)
@@ -68,7 +68,7 @@ def _can_separate(topic: Topic, source: TableSettings, position: TablePosition) 
     if not set(earlier.dtypes) <= set(current.dtypes):
         return False
     compare_files(earlier, current)
-    rewrites = [version for version, commit in commits.items() if commit.kind not in (Kind.APPEND, Kind.UPKEEP)]
+    rewrites = [version for version, commit in commits.items() if commit.kind not in (Kind.APPEND, Kind.MAINTENANCE)]
     needed = [version for version in rewrites if version not in position.skipped]
     # The topic has read the other rewrites before, and VACUUM goes by age.
     doubtful = {*needed[:1], *(version for version in needed if version in position.versions)}

@@ -11,9 +11,7 @@ from lakelog.ingest.files.file_order import RANK_FORMAT
 from lakelog.ingest.inputs.tabular import SRC, UNORDERED
 from lakelog.ingest.inputs.unordered import assign_blocks
 from lakelog.log.ledger import LedgerEntry, SourceToken
-from lakelog.log.source_positions import (
-    TableVersion,
-)
+from lakelog.log.source_positions import TableVersion
 from lakelog.model.segments import MAX_NAMED_FILES
 from lakelog.model.spark_functions import F
 from lakelog.sources.files.batches import BatchLimit

@@ -14,10 +14,7 @@ from lakelog.model.topic_log import TopicLog
 from lakelog.sources.protocol import Backlog, ProgressCallback, ignore_progress
 from lakelog.sources.remainder import Remainder
 from lakelog.sources.table import guesses
-from lakelog.sources.table.commits import (
-    are_due_to_pass,
-    judge_commits,
-)
+from lakelog.sources.table.commits import are_due_to_pass, classify_commits
 from lakelog.sources.table.lineage import get_table_id
 from lakelog.sources.table.position import (
     find_consumed_version,
@@ -96,7 +93,7 @@ class TableSource(TableSettings):
         if table is None or last is None or table.id != get_table_id(last):
             return None
         count = table.version - (find_consumed_version(self, last) or 0)
-        later = judge_commits(None, self.ref, table.history(count) if count > 0 else []).values()
+        later = classify_commits(None, self.ref, table.history(count) if count > 0 else []).values()
         if len(later) != count or are_due_to_pass(self, later):
             return None
         pending = len(select_pending(topic, self, last, later))

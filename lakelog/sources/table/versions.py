@@ -11,10 +11,7 @@ from lakelog.ingest.inputs.tabular import INTERNAL
 from lakelog.model.equality import build_comparable_sql
 from lakelog.model.names import TableRef, quote_identifier
 from lakelog.model.spark_functions import F
-from lakelog.sources.table.commits import (
-    Commit,
-    Kind,
-)
+from lakelog.sources.table.commits import Commit, Kind
 from lakelog.storage import frames, history
 from lakelog.storage.change_feed import Changes, read_changes, translate_missing_files
 
@@ -72,7 +69,7 @@ def compare_rows(spark: SparkSession, table: TableRef, version: int) -> Compared
     elif adds:
         kind = Kind.APPEND
     else:
-        kind = Kind.UPKEEP if set(before.dtypes) <= set(after.dtypes) else Kind.METADATA
+        kind = Kind.MAINTENANCE if set(before.dtypes) <= set(after.dtypes) else Kind.METADATA
     return Compared(kind, Changes(removed, added, is_empty=not (removes or adds)))
 
 
@@ -82,7 +79,7 @@ def read_written(spark: SparkSession, table: TableRef, version: int) -> DataFram
     return _select_files(after, compare_files(history.read_pinned(spark, table, version - 1), after).added)
 
 
-def settle_kind(spark: SparkSession, table: TableRef, commit: Commit) -> Kind:
+def resolve_kind(spark: SparkSession, table: TableRef, commit: Commit) -> Kind:
     """Return a commit's kind, after `compare_rows` if necessary. It stays unknown if the versions have expired."""
     if commit.kind is Kind.UNKNOWN:
         with contextlib.suppress(NotFound), translate_missing_files(table):

@@ -10,7 +10,7 @@ from lakelog.ingest.inputs.plans import explain_frame
 from lakelog.ingest.inputs.tabular import CORRUPT, LINE, SRC
 from lakelog.ingest.sharing import MustSplit
 from lakelog.ingest.transforms.applying import open_records
-from lakelog.ingest.transforms.doubts import list_doubts
+from lakelog.ingest.transforms.plan_warnings import list_plan_warnings
 from lakelog.model.records import Types, build_schema
 from lakelog.model.spark_functions import F
 from lakelog.model.transform import Deliveries, Transform
@@ -117,7 +117,7 @@ def test_faults_are_the_functions(spark, function, message):
         (lambda df: df.join(df.sparkSession.range(3).selectExpr("id % 2 AS id").distinct(), "id"), []),
     ],
 )
-def test_doubts_are_about_the_input_and_not_a_lookup(spark, function, expected):
+def test_warnings_are_about_the_input_and_not_a_lookup(spark, function, expected):
     result = apply(spark, build_deliveries(spark, 1), function, max_rows=10)
-    doubts = list_doubts(Transform("silver:clean"), explain_frame(result.call_again()))
-    assert re.findall("deduplicates|window|input_file_name", " ".join(doubts)) == expected
+    warnings = list_plan_warnings(Transform("silver:clean"), explain_frame(result.call_again()))
+    assert re.findall("deduplicates|window|input_file_name", " ".join(warnings)) == expected

@@ -1,4 +1,4 @@
-"""A Schema Registry on a local HTTP server."""
+"""A Kafka broker for each module, and a Schema Registry on a local HTTP server."""
 
 import base64
 import json
@@ -10,6 +10,7 @@ from http.server import BaseHTTPRequestHandler, HTTPServer
 import pytest
 
 from lakelog.ingest.messages.schema_registry import URL
+from tests.sources.kafka.broker import running
 
 USER_INFO = "schema.registry.basic.auth.user.info"
 CREDENTIALS = "shop:opensesame"
@@ -51,6 +52,12 @@ class RegistryHandler(BaseHTTPRequestHandler):
 
     def log_message(self, *arguments):
         pass
+
+
+@pytest.fixture(scope="module")
+def broker(tmp_path_factory):
+    with running(tmp_path_factory.mktemp("kafka") / "broker") as server:
+        yield server
 
 
 @pytest.fixture

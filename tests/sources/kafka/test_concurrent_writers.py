@@ -2,8 +2,6 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator
-
 import pytest
 
 from lakelog import Lake, Refused
@@ -13,17 +11,11 @@ from lakelog.sources.kafka import loading as kafka_ingest
 from lakelog.sources.kafka import reader as kafka
 from lakelog.sources.kafka.source import KafkaSource
 from tests.interleaving import run_before_first_call
-from tests.sources.kafka.broker import Broker, running
+from tests.sources.kafka.broker import Broker
 from tests.sources.kafka.logs import ends, log, messages, take
 from tests.sources.kafka.topics import create, produce
 
 pytestmark = pytest.mark.long
-
-
-@pytest.fixture(scope="module")
-def broker(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Broker]:
-    with running(tmp_path_factory.mktemp("kafka") / "broker") as server:
-        yield server
 
 
 @pytest.mark.integration

@@ -11,7 +11,6 @@ from decimal import Decimal
 
 import pytest
 
-from tests.sources.kafka.broker import running
 from tests.sources.kafka.serializers import (
     CAPTURE,
     COLUMNS,
@@ -32,12 +31,6 @@ LONG_PAIRS = {*zip(KEY_FORMATS, itertools.cycle(COLUMNS)), ("text", "debezium")}
 def mark_pair(pair):
     tier = [pytest.mark.integration, pytest.mark.long] if pair in LONG_PAIRS else pytest.mark.soak
     return pytest.param(*pair, marks=pytest.mark.integration if pair == DEFAULT_PAIR else tier)
-
-
-@pytest.fixture(scope="module")
-def broker(tmp_path_factory):
-    with running(tmp_path_factory.mktemp("kafka") / "broker") as server:
-        yield server
 
 
 @pytest.mark.integration

@@ -17,7 +17,6 @@ from lakelog.model.text import command_line_hints
 from lakelog.sources.databases.kafka_feed import KafkaFeed
 from lakelog.sources.kafka import compaction as kafka_compaction
 from lakelog.sources.kafka.source import KafkaSource
-from tests.sources.kafka.broker import running
 from tests.sources.kafka.logs import take
 from tests.sources.kafka.servers import wait_until
 from tests.sources.kafka.topics import Message, create, delete, held, produce, truncate
@@ -30,12 +29,6 @@ COMPACTED = {
     "min_cleanable_dirty_ratio": 0.01,
 }
 GUIDE = Path(__file__).parents[3] / "docs" / "guides" / "kafka.md"
-
-
-@pytest.fixture(scope="module")
-def broker(tmp_path_factory):
-    with running(tmp_path_factory.mktemp("kafka") / "broker") as server:
-        yield server
 
 
 def build_messages(keys, total):

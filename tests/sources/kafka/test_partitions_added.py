@@ -3,24 +3,17 @@
 from __future__ import annotations
 
 import dataclasses
-from collections.abc import Iterator
 
 import pytest
 
 from lakelog import Lake, Refused
 from lakelog.sources.kafka.source import KafkaSource
 from tests.conftest import NOON
-from tests.sources.kafka.broker import Broker, running
+from tests.sources.kafka.broker import Broker
 from tests.sources.kafka.logs import log, messages, take
 from tests.sources.kafka.topics import Message, create, produce, truncate, widen
 
 pytestmark = pytest.mark.long
-
-
-@pytest.fixture(scope="module")
-def broker(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Broker]:
-    with running(tmp_path_factory.mktemp("kafka") / "broker") as server:
-        yield server
 
 
 @pytest.mark.integration

@@ -5,7 +5,7 @@ from __future__ import annotations
 import dataclasses
 import json
 import socket
-from collections.abc import Callable, Iterator
+from collections.abc import Callable
 from decimal import Decimal
 from pathlib import Path
 
@@ -20,15 +20,9 @@ from lakelog.sources.kafka.source import KafkaSource
 from tests.conftest import NOON, CliResult
 from tests.job.avro_messages import SCHEMA, encoded
 from tests.quality.folders import rows, write
-from tests.sources.kafka.broker import Broker, running
+from tests.sources.kafka.broker import Broker
 from tests.sources.kafka.logs import ends, log, messages, take
 from tests.sources.kafka.topics import Message, create, delete, produce, truncate
-
-
-@pytest.fixture(scope="module")
-def broker(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Broker]:
-    with running(tmp_path_factory.mktemp("kafka") / "broker") as server:
-        yield server
 
 
 @pytest.mark.integration

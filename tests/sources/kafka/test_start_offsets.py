@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import dataclasses
-from collections.abc import Iterator
 
 import pytest
 
@@ -12,17 +11,11 @@ from lakelog.maintenance import configure
 from lakelog.metadata.tail import read_log_end
 from lakelog.sources.append import append_from
 from lakelog.sources.kafka.source import KafkaSource
-from tests.sources.kafka.broker import Broker, running
+from tests.sources.kafka.broker import Broker
 from tests.sources.kafka.logs import log, messages, take
 from tests.sources.kafka.topics import create, produce, truncate
 
 pytestmark = [pytest.mark.integration, pytest.mark.long]
-
-
-@pytest.fixture(scope="module")
-def broker(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Broker]:
-    with running(tmp_path_factory.mktemp("kafka") / "broker") as server:
-        yield server
 
 
 def test_data_loss_after_empty_first_run(lake: Lake, broker: Broker) -> None:

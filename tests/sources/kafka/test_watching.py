@@ -9,16 +9,9 @@ from lakelog.sources.kafka import reader as kafka_reader
 from lakelog.sources.kafka.source import WatchedKafkaSource
 from lakelog.storage.local_spark.startup import SHARES_CONSUMERS
 from lakelog.storage.statement import override_conf
-from tests.sources.kafka.broker import running
 from tests.sources.kafka.topics import Message, create, produce, truncate
 
 pytestmark = [pytest.mark.integration, pytest.mark.long]
-
-
-@pytest.fixture(scope="module")
-def broker(tmp_path_factory):
-    with running(tmp_path_factory.mktemp("kafka") / "broker") as server:
-        yield server
 
 
 def test_last_messages_equal_those_that_spark_reads(spark, broker):

@@ -10,8 +10,6 @@ from typing import Any
 
 from tests.sources.kafka.broker import Broker
 
-Headers = list[tuple[str, bytes]]
-
 
 @dataclass(frozen=True)
 class Message:

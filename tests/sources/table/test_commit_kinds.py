@@ -10,7 +10,7 @@ from lakelog.model.names import TableRef
 from lakelog.sources.append import append_from
 from lakelog.sources.table import TableSource, appends, find_position
 from lakelog.sources.table.actions import Actions
-from lakelog.sources.table.commits import judge_commits
+from lakelog.sources.table.commits import classify_commits
 from lakelog.sources.table.removals import choose_removed_rows
 from lakelog.storage.deltars.table import Table
 from tests.job.catalogs import create_schema
@@ -44,8 +44,8 @@ def test_actions_decide_where_the_name_proves_nothing(tmp_path):
     table.update("qty + 1")
     table.write({4: 41}, day=3, mode="overwrite", predicate="day = 3")
     ref = TableRef(path=str(table.path))
-    kinds = [commit.kind.name for commit in judge_commits(None, ref, Table(ref).history(9)).values()]
-    assert kinds == ["APPEND", "APPEND", "APPEND", "UNKNOWN", "REMOVAL", "APPEND", "UPKEEP", "REWRITE", "REWRITE"]
+    kinds = [commit.kind.name for commit in classify_commits(None, ref, Table(ref).history(9)).values()]
+    assert kinds == ["APPEND", "APPEND", "APPEND", "UNKNOWN", "REMOVAL", "APPEND", "MAINTENANCE", "REWRITE", "REWRITE"]
 
 
 @pytest.mark.parametrize(("path", "deleted", "expected"), [("a", 3, True), ("a", 1, False), ("b", 3, False)])

@@ -22,7 +22,6 @@ from lakelog.errors import build_needs_spark_error
 from lakelog.ingest.inputs.tabular import IS_UPDATE
 from lakelog.ingest.messages.kafka import KafkaRecords
 from lakelog.ingest.request import Request
-from lakelog.ingest.staging import hazards
 from lakelog.ingest.staging.spark import Batch
 from lakelog.latest.erasure import erased_keys
 from lakelog.log.append import AppendOptions
@@ -30,7 +29,7 @@ from lakelog.log.ledger import CORRECTION
 from lakelog.metadata.tail import LogEnd
 from lakelog.model.changes import UNAVAILABLE
 from lakelog.model.column_settings import CARRYING_SETTINGS, select_columns
-from lakelog.model.input_settings import SKIP_OLDER
+from lakelog.model.input_settings import HAZARD_POLICY, SKIP_OLDER
 from lakelog.model.topic_log import TopicLog
 from lakelog.recovery.revert import correction
 from lakelog.storage import tables
@@ -245,7 +244,7 @@ OLDER_RECORDS = Check(
 
 def _guards_deleted_keys(attempt: Attempt) -> bool:
     """A topic that rejects hazards also guards the keys that were deleted directly."""
-    return _may_be_redelivered(attempt) or attempt.log.config.text(hazards.SETTING).startswith("fail")
+    return _may_be_redelivered(attempt) or attempt.log.config.text(HAZARD_POLICY).startswith("fail")
 
 
 def _flag_revivals(attempt: Attempt, batch: Batch) -> dict[str, int]:
@@ -268,7 +267,7 @@ REVIVED_KEYS = Check(
 def _may_split_keys(attempt: Attempt) -> bool:
     opened = attempt.input.opened
     keeps_partitions = isinstance(opened, KafkaRecords) and opened.partitioned
-    return keeps_partitions and attempt.log.partitions > 1 and attempt.log.config.text(hazards.SETTING) != "ignore"
+    return keeps_partitions and attempt.log.partitions > 1 and attempt.log.config.text(HAZARD_POLICY) != "ignore"
 
 
 # Warns if a stream that keeps Kafka's partitions has one key in two of them.

@@ -6,9 +6,7 @@ import logging
 from collections.abc import Sequence
 from typing import NamedTuple, Protocol
 
-from lakelog.log.source_positions import (
-    DatabaseRead,
-)
+from lakelog.log.source_positions import DatabaseRead
 from lakelog.log.stored_rows import LedgerRow
 from lakelog.model.topic_log import TopicLog
 from lakelog.recovery.restore.removed_inputs import Removal

@@ -7,9 +7,7 @@ from dataclasses import replace
 
 from lakelog.log import ledger
 from lakelog.log.loads import Appends
-from lakelog.log.source_positions import (
-    DatabaseRead,
-)
+from lakelog.log.source_positions import DatabaseRead
 from lakelog.model.hints import spell_command
 from lakelog.model.loads import SHORT_ID_LENGTH
 from lakelog.model.results import Restored

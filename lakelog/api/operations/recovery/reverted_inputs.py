@@ -97,8 +97,8 @@ def _stop_skipping(context: TopicContext, names: Sequence[str], result: Reverted
     started = {*ledger.list_sources(context.log), context.read_end().tails[0].state.mirror}
     if any(name in by_source[source] for source in started & by_source.keys() if source for name in names):
         warn(
-            f"A run may have passed over {', '.join(names)} already. To load that input in its place, repeat init with"
-            f" {spell_option('replace')}.",
+            f"A run may have skipped {', '.join(names)} already. To load that input in its original order,"
+            f" repeat init with {spell_option('replace')}.",
             subject=context.name,
         )
         return result

@@ -45,8 +45,8 @@ def configure_topic(
         require_publishable(context.log, after, value_type or context.types.value)
     warnings = {}
     if value_type is not None:
-        for advice in advise_on_views(context.types.value, value_type):
-            warnings["value"] = advice
+        if advice := advise_on_views(context.types.value, value_type):
+            warnings["value"] = " ".join(advice)
         configure.widen(context.log, value_type, now=context.clock())
         context.cached_end = None
         context.refresh()
