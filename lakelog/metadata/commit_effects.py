@@ -23,7 +23,7 @@ from lakelog.storage import commit_file, history, tables
 from lakelog.storage.deltars.table import Table
 from lakelog.storage.file_reader import create_reader
 from lakelog.storage.local_tables import GLOB_CHARACTERS, try_read
-from lakelog.storage.salvage.mending import Loss
+from lakelog.storage.salvage.fsck import Loss
 from lakelog.storage.statement import small_statement
 
 if TYPE_CHECKING:

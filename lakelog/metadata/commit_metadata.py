@@ -18,7 +18,7 @@ from typing import TYPE_CHECKING, Any
 from lakelog.errors import Damaged
 from lakelog.model.hints import repair_hint, verify_hint
 from lakelog.storage.commits import get_commit_tag
-from lakelog.storage.salvage.mending import Loss
+from lakelog.storage.salvage.fsck import Loss
 
 if TYPE_CHECKING:
     from pyspark.sql import Row

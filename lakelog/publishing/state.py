@@ -29,7 +29,7 @@ from lakelog.storage import commit_cache
 from lakelog.storage.commit_file import is_absent
 from lakelog.storage.errors import NOT_DELTA_CONDITIONS, get_condition
 from lakelog.storage.reader import open_table
-from lakelog.storage.salvage import mending
+from lakelog.storage.salvage import fsck
 
 if TYPE_CHECKING:
     from pyspark.sql import SparkSession
@@ -181,9 +181,9 @@ def read_table_state(spark: SparkSession | None, table: TableRef) -> TableState 
         if isinstance(error, NotFound) or get_condition(error).startswith(NOT_DELTA_CONDITIONS):
             return None
         raise
-    if last is None and (mended := [row["version"] for row in commits if row["operation"] == mending.OPERATION]):
+    if last is None and (salvaged := [row["version"] for row in commits if row["operation"] == fsck.OPERATION]):
         # The last publish was among the lost commits, so the history before them counts as expired.
-        commits = [row for row in commits if row["version"] >= min(mended)]
+        commits = [row for row in commits if row["version"] >= min(salvaged)]
     others = [row for row in commits if row["version"] > checked and row is not last and not keeps_live_rows(row)]
     foreign = [commit for commit in others if not get_metadata(commit)]
     return TableState(

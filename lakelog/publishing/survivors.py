@@ -32,7 +32,7 @@ from lakelog.publishing.state import Cursor, TableState
 from lakelog.snapshots.take import MAX_REBUILD_COUNT
 from lakelog.storage import commit_file, history, tables
 from lakelog.storage.reader import open_table
-from lakelog.storage.salvage.mending import Loss
+from lakelog.storage.salvage.fsck import Loss
 
 if TYPE_CHECKING:
     from pyspark.sql import Column, DataFrame

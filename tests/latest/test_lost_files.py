@@ -51,8 +51,8 @@ def test_missing_file_is_reported_and_rebuild_fixes_it(lake: Lake, cli: Callable
     assert topic.merge(rebuild=True).inserted == 3
     assert topic.verify().ok
     again = delete_data_files(lake, "silver")
-    mended = topic.repair()
-    assert again in mended.problems[0] and mended.done == ["the latest table was rebuilt"]
+    repaired = topic.repair()
+    assert again in repaired.problems[0] and repaired.done == ["the latest table was rebuilt"]
     assert topic.verify().ok
     assert sorted(row["value"] for row in topic.latest().collect()) == ["1", "1", "2"]
 
@@ -77,12 +77,12 @@ def test_rebuild_recreates_missing_control_rows(lake: Lake) -> None:
         for file in Path(lake.root, "orders", "silver", "bucket=-1").iterdir():
             file.unlink()
 
-    for mend in (lambda: topic.merge(rebuild=True), topic.repair):
+    for recover in (lambda: topic.merge(rebuild=True), topic.repair):
         topic.append([{"key": "b", "value": "2"}])
         lost()
         with pytest.raises(Damaged, match=r"run lake.repair\("):
             topic.merge()
-        mend()
+        recover()
         assert (topic.verify().problems, len(topic.latest().collect()), topic.status().unmerged_records) == ([], 3, 0)
 
     # Another writer rebuilds while this one reads the log. Its work must not be undone.

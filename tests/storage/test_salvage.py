@@ -1,4 +1,4 @@
-"""Survey and mend tables that Spark and delta-rs wrote, without Java."""
+"""Survey and salvage tables that Spark and delta-rs wrote, without Java."""
 
 from __future__ import annotations
 
@@ -11,8 +11,8 @@ from deltalake import DeltaTable, write_deltalake
 from lakelog import Conflict
 from lakelog.model.names import TableRef
 from lakelog.storage.deltars.table import Table
+from lakelog.storage.salvage.fsck import Loss, salvage_table
 from lakelog.storage.salvage.log_files import locate_vector
-from lakelog.storage.salvage.mending import Loss, mend
 from lakelog.storage.salvage.survey import survey_table
 from lakelog.storage.salvage.table_files import LocalFiles
 from tests.recovery.repair.damages import FILE_DAMAGES, cut_commit
@@ -36,27 +36,27 @@ def read(table: TableRef) -> list[int]:
 
 
 @pytest.mark.parametrize("damage", [name for name in FILE_DAMAGES if name != "missing-commit"])
-def test_mended_table_keeps_its_id_and_every_readable_row(numbers, damage):
+def test_salvaged_table_keeps_its_id_and_every_readable_row(numbers, damage):
     identity = Table(numbers).id
     assert survey_table(None, numbers).problems == []
     FILE_DAMAGES[damage](Path(numbers.path))
     survey = survey_table(None, numbers)
     assert len(survey.problems) == 1
-    mend(None, survey)
+    salvage_table(None, survey)
     kind = damage.partition("-")[2]
     assert (read(numbers), Table(numbers).id, survey_table(None, numbers).problems) == (SURVIVORS[kind], identity, [])
     assert (Loss.parse(Table(numbers).history(1)[0]) is None) == (kind == "checkpoint")
 
 
 @pytest.mark.parametrize("writes", range(4))
-def test_interrupted_mending_can_be_repeated(numbers, monkeypatch, writes):
+def test_interrupted_salvage_can_be_repeated(numbers, monkeypatch, writes):
     cut_commit(Path(numbers.path))
     allowed = [LocalFiles.write] * writes
     with monkeypatch.context() as patch, pytest.raises(IndexError):
         patch.setattr(LocalFiles, "write", lambda *arguments, **options: allowed.pop()(*arguments, **options))
-        mend(None, survey_table(None, numbers))
+        salvage_table(None, survey_table(None, numbers))
     if (survey := survey_table(None, numbers)).problems:
-        mend(None, survey)
+        salvage_table(None, survey)
     assert read(numbers) == [0, 1, 2] and Loss.parse(Table(numbers).history(1)[0]).has_commits
     assert [file.name for file in Path(numbers.path, "damaged").iterdir()] == [f"{3:020}.json.parquet"]
 
@@ -65,7 +65,7 @@ def test_commit_after_the_survey_is_not_overwritten(numbers):
     survey = survey_table(None, numbers)
     write_deltalake(numbers.path, pyarrow.table({"n": [4], "part": ["a"]}), mode="append")
     with pytest.raises(Conflict):
-        mend(None, survey)
+        salvage_table(None, survey)
     assert read(numbers) == [0, 1, 2, 3, 4]
 
 

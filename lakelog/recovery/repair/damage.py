@@ -69,7 +69,7 @@ def require_whole(log: TopicLog) -> None:
 
 
 def require_definition(survey: Survey, topic: str) -> None:
-    """Raise `Damaged` if too little is left of a table's Delta log to mend it."""
+    """Raise `Damaged` if too little is left of a table's Delta log to salvage it."""
     if not survey.metadata:
         raise Damaged(
             f"{survey.table}: {survey.summarize()}. Its columns and the list of its files are lost.",

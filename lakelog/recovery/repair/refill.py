@@ -40,7 +40,7 @@ from lakelog.model.widening import widen_column
 from lakelog.recovery.repair.batch_layout import ControlRow, Layout, Merged, move_token, plan_layout
 from lakelog.storage import frames, history, tables
 from lakelog.storage.lock import table_lock
-from lakelog.storage.salvage.mending import Loss
+from lakelog.storage.salvage.fsck import Loss
 
 if TYPE_CHECKING:
     from pyspark.sql import DataFrame
@@ -61,7 +61,7 @@ class Shortfall:
         problem: A clause that describes it.
         version: The log's version, or None if the table is missing.
         merged: The progress of the latest table, or None if that cannot stand in.
-        losses: What the log lost before it was mended. Empty if it is missing, or older than the other tables.
+        losses: What the log lost before it was salvaged. Empty if it is missing, or older than the other tables.
         is_manual: Whether its history shows another writer's change, such as a RESTORE.
     """
 

@@ -12,7 +12,7 @@ from deltalake import DeltaTable
 from lakelog import Lake
 from lakelog.model.names import TableRef
 from lakelog.recovery.repair import refill
-from lakelog.storage.salvage.mending import mend
+from lakelog.storage.salvage.fsck import salvage_table
 from lakelog.storage.salvage.survey import survey_table
 from tests.printed import find_commands, run_printed, split_command
 from tests.recovery.repair.damages import FILE_DAMAGES, find_data_file, find_newest, put_back
@@ -140,7 +140,7 @@ def test_doctor_names_each_damaged_table(shop, damage):
         (failed,) = [check for check in checks if check["state"] == "fail"]
         assert table in failed["found"] and find_commands(failed["todo"], "--repair")
         ref = TableRef(str(shop.lake / table))
-        mend(None, survey_table(None, ref))
+        salvage_table(None, survey_table(None, ref))
         assert survey_table(None, ref).problems == []
         DeltaTable(ref.path).to_pyarrow_dataset().to_table()
         put_back(shop.lake / table, shop.template / "lake")

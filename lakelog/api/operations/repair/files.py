@@ -15,15 +15,15 @@ from lakelog.model.topic_log import TopicLog
 from lakelog.recovery.repair import damage
 from lakelog.recovery.repair.refill import Shortfall
 from lakelog.storage import table_properties, tables
-from lakelog.storage.salvage.mending import Loss, mend
+from lakelog.storage.salvage.fsck import Loss, salvage_table
 from lakelog.storage.salvage.survey import Survey, survey_table
 
 if TYPE_CHECKING:
     from pyspark.sql import SparkSession
 
 
-def mend_tables(spark: SparkSession, root: str, plan: RepairPlan) -> None:
-    """Mend the system tables, the log and the quarantine, and a latest table that has all its rows."""
+def salvage_tables(spark: SparkSession, root: str, plan: RepairPlan) -> None:
+    """Salvage the system tables, the log and the quarantine, and a latest table that has all its rows."""
     damaged = damage.find_damage(spark, root, None) | damage.find_damage(spark, root, plan.topic)
     is_latest_lost = "silver" in damaged and (damaged["silver"].has_lost_rows or not damaged["silver"].metadata)
     if is_latest_lost:
@@ -40,11 +40,11 @@ def mend_tables(spark: SparkSession, root: str, plan: RepairPlan) -> None:
     problems = [f"{survey.table}: {survey.summarize()}" for survey in damaged.values()]
     plan.approve(problems, "keep what is readable, and derive the rest from the other tables", losses)
     for survey in damaged.values():
-        mend(spark, survey)
+        salvage_table(spark, survey)
         plan.done.append(f"{survey.table} was made readable")
 
 
-def mend_latest_table(log: TopicLog, plan: RepairPlan) -> None:
+def salvage_latest_table(log: TopicLog, plan: RepairPlan) -> None:
     """Prepare a latest table that has lost rows for its rebuild, which keeps the deletes that it still remembers."""
     survey = survey_table(log.spark, log.silver)
     if not plan.dry_run:
@@ -58,15 +58,15 @@ def mend_latest_table(log: TopicLog, plan: RepairPlan) -> None:
             # Only a snapshot can replace these rows. If there is none, see `published.stand_in_for_snapshot`.
             return
     plan.approve([f"{survey.table}: {survey.summarize()}"], "rebuild the latest table from the log")
-    mend_without_progress(log, survey)
+    salvage_without_progress(log, survey)
 
 
-def mend_without_progress(log: TopicLog, survey: Survey) -> None:
-    """Mend the latest table and drop its merge progress, so that nothing builds on it even if the repair is killed."""
+def salvage_without_progress(log: TopicLog, survey: Survey) -> None:
+    """Salvage the latest table and drop its merge progress, so that nothing builds on it, even after a kill."""
     for path, file in list(survey.live.items()):
         if file["partitionValues"].get("bucket") == str(CONTROL_BUCKET):
             survey.lost.append(survey.live.pop(path))
-    mend(log.spark, survey)
+    salvage_table(log.spark, survey)
 
 
 def drop_if_empty(spark: SparkSession, table: TableRef) -> None:

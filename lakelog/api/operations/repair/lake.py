@@ -45,7 +45,7 @@ def repair_by_name(context: LakeContext, plan: RepairPlan) -> Repaired:
         if _read_identity(context, name) is None:
             # This raises the usual error for an unknown topic, before anything is written.
             context.open_registered(name)
-        files.mend_tables(context.spark, context.root, plan)
+        files.salvage_tables(context.spark, context.root, plan)
         for system_table in () if plan.dry_run else damage.SYSTEM_TABLES:
             files.drop_if_empty(context.spark, TableRef.of(context.root, "_lakelog", system_table))
         if not context.is_lake():

@@ -7,7 +7,7 @@ import contextlib
 from lakelog.api.binding.context import TopicContext
 from lakelog.api.operations import merge, publishing
 from lakelog.api.operations.appending.append import append_prepared
-from lakelog.api.operations.repair.files import drop_if_empty, mend_without_progress
+from lakelog.api.operations.repair.files import drop_if_empty, salvage_without_progress
 from lakelog.api.operations.repair.plan import RepairPlan
 from lakelog.api.operations.topics import reloading
 from lakelog.errors import Damaged, NotFound
@@ -24,7 +24,7 @@ from lakelog.publishing.verify import verify_published
 from lakelog.recovery.repair import damage
 from lakelog.snapshots import time_travel
 from lakelog.storage import frames, tables
-from lakelog.storage.salvage.mending import Loss, mend
+from lakelog.storage.salvage.fsck import Loss, salvage_table
 from lakelog.storage.salvage.survey import Survey
 
 
@@ -39,7 +39,7 @@ def repair_published(context: TopicContext, plan: RepairPlan) -> None:
     if table is None:
         return
     survey = damage.find_published_damage(log)
-    version = None if survey is None else _mend(context, plan, survey)
+    version = None if survey is None else _salvage(context, plan, survey)
     state = read_state(log, table)
     is_owned = ownership.OWNED_TABLE in context.properties if state is None else ownership.is_owned(log, table, state)
     if not is_owned or ownership.find_other_lake(log, table, state) or reloading.is_reloading(context):
@@ -95,13 +95,13 @@ def stand_in_for_snapshot(context: TopicContext, plan: RepairPlan) -> bool:
         ["before the log start, unpublished changes and columns, timestamps, headers and deleted keys are lost"],
     )
     if survey is not None and survey.metadata:
-        mend_without_progress(log, survey)
+        salvage_without_progress(log, survey)
     rebuild.prepare_rebuild(log, end, rebuild.read_rebuild_baseline(log), now=context.clock(), remember=True).commit()
     plan.done.append("the latest table was rebuilt from what the log has")
     return True
 
 
-def _mend(context: TopicContext, plan: RepairPlan, survey: Survey) -> int | None:
+def _salvage(context: TopicContext, plan: RepairPlan, survey: Survey) -> int | None:
     """Make the table readable, and return the version of the latest table to publish to it."""
     log = context.log
     damage.require_definition(survey, log.name)
@@ -119,7 +119,7 @@ def _mend(context: TopicContext, plan: RepairPlan, survey: Survey) -> int | None
     # The audit comes first: readers are better off with an error than with a table that silently lacks rows.
     has_intact_history = len(survey.problems) == len(survey.lost)
     version = _choose_version(context, survey.table) if has_intact_history else publishing.require_audit(context)
-    mend(log.spark, survey)
+    salvage_table(log.spark, survey)
     plan.done.append(f"{survey.table} was made readable")
     return version
 

@@ -28,7 +28,7 @@ from lakelog.storage import table_properties, tables
 def repair_topic(context: TopicContext, plan: RepairPlan) -> Repaired:
     """Repair a topic that could be opened. A healthy topic is left unchanged."""
     with contextlib.suppress(PreviewEnded), hints_for_topic(context.name), tables.translate_errors(context.name):
-        files.mend_tables(context.spark, context.root, plan)
+        files.salvage_tables(context.spark, context.root, plan)
         return repair_rows(context, plan)
     return build_preview(plan)
 
@@ -43,7 +43,7 @@ def repair_rows(context: TopicContext, plan: RepairPlan) -> Repaired:
     context.refresh()
     table_properties.require_writable(context.name, context.properties)
     context.cached_end = None
-    files.mend_latest_table(context.log, plan)
+    files.salvage_latest_table(context.log, plan)
     log.refill_log(context, plan)
     _relist_erasures(context, plan)
     lacks_snapshot = False

@@ -42,13 +42,13 @@ class Loss(NamedTuple):
 
     @classmethod
     def parse(cls, commit: Any) -> Loss | None:
-        """Return what a row of the history has lost, or None unless it is a commit of `mend` that lost rows."""
+        """Return what a row of the history has lost, or None unless `salvage_table` lost rows in it."""
         text = (commit["operationParameters"] or {}).get("lost") if commit["operation"] == OPERATION else None
         return None if text is None else cls(**json.loads(text))
 
 
-def mend(spark: SparkSession | None, survey: Survey) -> None:
-    """Commit what a survey found intact as the table's next version. After an interruption, survey and mend again.
+def salvage_table(spark: SparkSession | None, survey: Survey) -> None:
+    """Commit what a survey found intact as the table's next version. After an interruption, survey again.
 
     Raises:
         Conflict: Another writer has committed since the survey.
@@ -83,7 +83,7 @@ def _build_info(survey: Survey, now: int) -> Action:
     if survey.has_lost_rows:
         info["operationParameters"] = {"lost": json.dumps(Loss.of(survey)._asdict())}
     else:
-        info["userMetadata"] = json.dumps({"lakelog": "mend"})
+        info["userMetadata"] = json.dumps({"lakelog": "salvage"})
     if survey.properties.get("delta.enableInCommitTimestamps", "").lower() == "true":
         info["inCommitTimestamp"] = now
     return {"commitInfo": info}
