@@ -36,7 +36,7 @@ def adopt(
     key_columns: Annotated[str, typer.Option(metavar="NAMES", help="The key columns, separated by commas.")],
     order_by: Annotated[
         str | None,
-        typer.Option(metavar="NAMES", help="The columns whose highest values win. Default: the last record wins."),
+        typer.Option(metavar="NAMES", help="The columns whose highest values win. Without any, the last record wins."),
     ] = None,
     location: Annotated[
         str | None,
@@ -63,7 +63,8 @@ def adopt(
         typer.Option(metavar="NAMES", help="The columns that keep their values unless another column changes."),
     ] = None,
     starting_version: Annotated[
-        int | None, typer.Option(min=0, help="The first version of a Delta source that the old job has not applied.")
+        int | None,
+        typer.Option(metavar="N", min=0, help="The first version of a Delta source that the old job has not applied."),
     ] = None,
     starting_offsets: Annotated[
         str | None,

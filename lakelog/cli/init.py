@@ -45,7 +45,7 @@ def init(
     start_over: Annotated[
         bool,
         typer.Option(
-            "--replace", help="Load the source again from scratch. Settings and the published table are kept."
+            "--replace", help="Delete the topic and load it again. Settings and the published table are kept."
         ),
     ] = False,
     deletion_vectors: DeletionVectors = False,

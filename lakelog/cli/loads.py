@@ -48,7 +48,10 @@ def revert(
     call: CommandContext,
     topic: TopicArgument,
     names: Annotated[
-        list[str], typer.Argument(metavar="LOAD...", help="An id from lakelog loads, or the name of a loaded file.")
+        list[str],
+        typer.Argument(
+            metavar="LOAD...", help="A loaded file, a Delta version as TABLE@v42, or the id of a whole load."
+        ),
     ],
     *,
     flags: RevertFlags,

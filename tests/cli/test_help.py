@@ -157,3 +157,10 @@ def test_help_examples_work(cli: Cli, spark: SparkSession, tmp_path: Path, monke
             if answer.code or not re.fullmatch(notices.get(command, ""), answer.err) or not answer.out:
                 failures[example] = answer
     assert not failures, "\n".join(map(str, failures.items()))
+
+
+@pytest.mark.parametrize(
+    ("command", "arguments"), [("revert", "TOPIC LOAD..."), ("erase", "TOPIC [KEY]..."), ("history", "TOPIC [KEY]")]
+)
+def test_usage_marks_optional_and_repeated_arguments_once(cli, command, arguments):
+    assert cli(f"{command} --help").out.startswith(f"Usage: lakelog {command} [OPTIONS] {arguments}\n")

@@ -14,7 +14,7 @@ import typer
 from typer.core import TyperCommand
 
 from lakelog.cli.console import output
-from lakelog.cli.console.help import write_parameters
+from lakelog.cli.console.help import format_argument, write_parameters
 from lakelog.cli.console.input import require_choice
 from lakelog.errors import NOTHING_WRITTEN, UNSUPPORTED_FEATURE, InvalidRequest, LakelogError, NotReady
 from lakelog.job.commands.flags import INPUT_FLAGS, Flags
@@ -187,6 +187,11 @@ def _translate_spark_error(error: Exception, topic: object) -> LakelogError | No
 
 class Command(TyperCommand):
     """A command with grouped help. If it has ``--set``, it also takes the older spelling ``--config NAME=VALUE``."""
+
+    def collect_usage_pieces(self, ctx: Any) -> list[str]:
+        """List the parts of the usage line."""
+        arguments = [parameter for parameter in self.params if parameter.param_type_name == "argument"]
+        return ["[OPTIONS]", *map(format_argument, arguments)]
 
     def format_options(self, ctx: Any, formatter: Any) -> None:
         """Write the arguments and the options."""

@@ -53,6 +53,13 @@ def name_value(parameter: Any) -> str:
     return str(parameter.metavar or parameter.opts[0].lstrip("-").replace("-", "_").upper())
 
 
+def format_argument(argument: Any) -> str:
+    """Format an argument for the usage line. Typer would repeat its brackets and dots, as in ``[[KEY]...]...``."""
+    name = name_value(argument).strip("[].")
+    syntax = name if argument.required else f"[{name}]"
+    return f"{syntax}..." if argument.nargs == -1 else syntax
+
+
 def write_parameters(parameters: Sequence[Any], formatter: Any) -> None:
     """Write the lists of a command's arguments and options."""
     shown = [parameter for parameter in parameters if not getattr(parameter, "hidden", False)]
