@@ -159,11 +159,12 @@ def verify(
     # The usual checks would reject a lake that has lost a log, or its list of topics.
     is_repairable = flags.repair and root.has_topic_tables(call.settings(), first)
     lake = call.start_spark(call.settings(), writing=False) if is_repairable else call.lake(first)
+    names = topic or flags.list_topics(lake)
     run_on_names(
         call,
         lake,
-        topic or flags.list_topics(lake),
-        lambda name: flags.verify(lake, name),
+        names,
+        flags.bind(lake, names),
         output.print_repaired if flags.repair else output.print_verified,
         all=all,
         activity="verifying and repairing" if flags.repair and not flags.dry_run else "verifying",

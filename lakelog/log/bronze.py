@@ -53,6 +53,13 @@ ATTEMPTS = 60
 EARLIER_BATCHES = "earlier batches"
 MAX_EARLIER_BATCHES = 1000
 
+LOG_PROPERTIES = {
+    "delta.dataSkippingStatsColumns": "offset,timestamp",
+    "delta.enableDeletionVectors": "false",
+    "delta.enableChangeDataFeed": "false",
+    "delta.isolationLevel": "Serializable",
+}
+
 
 def create(
     spark: SparkSession,
@@ -82,13 +89,7 @@ def create(
         frame if rows is None else frame.unionAll(rows),
         table,
         partitioned_by=("partition", "segment"),
-        properties={
-            "delta.dataSkippingStatsColumns": "offset,timestamp",
-            "delta.enableDeletionVectors": "false",
-            "delta.enableChangeDataFeed": "false",
-            "delta.isolationLevel": "Serializable",
-            **properties,
-        },
+        properties={**LOG_PROPERTIES, **properties},
     )
 
 

@@ -36,7 +36,8 @@ class Registration:
         return now < self.expires_ms
 
 
-def _get_table(root: str) -> SmallTable:
+def get_table(root: str) -> SmallTable:
+    """Return the lake's table of consumer positions."""
     return SmallTable(TableRef.of(root, "_lakelog", "positions"), COLUMNS, ("topic",))
 
 
@@ -52,7 +53,7 @@ def read_groups(log: TopicLog) -> list[Registration]:
         SELECT group_id, offsets, epoch, uuid, unix_millis(committed_at) AS ms
         FROM t WHERE topic = :topic AND uuid = :uuid
     """
-    rows = select_if_exists(log.spark, _get_table(log.root).table, query, topic=log.name, uuid=log.uuid)
+    rows = select_if_exists(log.spark, get_table(log.root).table, query, topic=log.name, uuid=log.uuid)
     groups = []
     for row in sorted(rows, key=lambda row: row["group_id"]):
         position = Position.from_dict({**row, "offsets": json.loads(row["offsets"])})
@@ -74,7 +75,7 @@ def commit(log: TopicLog, group: str, position: Position, *, now: int) -> Regist
 
 def unregister(log: TopicLog, group: str) -> bool:
     """Unregister a group with one small MERGE. Return whether it was registered."""
-    if _get_table(log.root).read(log.spark) is None:
+    if get_table(log.root).read(log.spark) is None:
         return False
     return _merge_group(log, group, "WHEN MATCHED THEN DELETE", offsets="", epoch=0, now=0)
 
@@ -82,4 +83,4 @@ def unregister(log: TopicLog, group: str) -> bool:
 def _merge_group(log: TopicLog, group: str, clauses: str, *, offsets: str, epoch: int, now: int) -> bool:
     row = (log.name, log.uuid, group, offsets, epoch, as_datetime(now))
     same_group = f"t.topic = {quote_literal(log.name)} AND t.topic = s.topic AND t.group_id = s.group_id"
-    return _get_table(log.root).merge(log.spark, [row], on=same_group, clauses=clauses)
+    return get_table(log.root).merge(log.spark, [row], on=same_group, clauses=clauses)

@@ -124,7 +124,8 @@ class SnapshotEntry:
         )
 
 
-def _get_table(root: str) -> SmallTable:
+def get_table(root: str) -> SmallTable:
+    """Return the lake's table of snapshots."""
     return SmallTable(TableRef.of(root, "_lakelog", "snapshots"), COLUMNS)
 
 
@@ -134,7 +135,7 @@ def read_entries(spark: SparkSession | None, root: str, uuid: str | None = None)
         SELECT {", ".join(ENTRY_COLUMNS)}, unix_millis(created_at) AS created, unix_millis(kept_until) AS kept_until
         FROM t WHERE :uuid IN (uuid, '')
     """
-    rows = select_if_exists(spark, _get_table(root).table, query, uuid=uuid or "")
+    rows = select_if_exists(spark, get_table(root).table, query, uuid=uuid or "")
     return sorted(map(SnapshotEntry.from_row, rows), key=lambda entry: (entry.topic, entry.id.order, entry.name or ""))
 
 
@@ -235,6 +236,6 @@ def with_later_expiry(entry: SnapshotEntry, kept_until: int | None) -> SnapshotE
 
 
 def _merge_entries(spark: SparkSession, root: str, changed: Sequence[SnapshotEntry], clauses: str) -> bool:
-    return _get_table(root).merge(
+    return get_table(root).merge(
         spark, [entry.to_row() for entry in changed], on="t.uuid = s.uuid AND t.key = s.key", clauses=clauses
     )

@@ -214,7 +214,8 @@ def describe_repair_choice(topic: str) -> str:
     """Return both ways on for a topic whose log lacks changes that another table has."""
     return (
         f"To keep these changes, run {heal_hint(topic, confirm=True)}. To drop them, because the older state was"
-        f" restored on purpose, run {heal_hint(topic, confirm=True, rewind=True)}."
+        " restored on purpose or the sources will deliver them again,"
+        f" run {heal_hint(topic, confirm=True, rewind=True)}."
     )
 
 

@@ -37,6 +37,8 @@ from lakelog.storage.salvage.fsck import Loss
 if TYPE_CHECKING:
     from pyspark.sql import Column, DataFrame
 
+LOSS = "the changes that only the published table has lose their history, timestamps, headers and unpublished columns"
+
 
 def require_none(attempt: Attempt) -> None:
     """Raise `Damaged` if a publish would take back changes that only the published table has."""
@@ -44,7 +46,7 @@ def require_none(attempt: Attempt) -> None:
         raise Damaged(
             f"{attempt.log.name}: {describe(attempt.table, count)}.",
             effect="Nothing was published.",
-            fix=f"If the sources can deliver them again, load them. {describe_repair_choice(attempt.log.name)}",
+            fix=f"If the sources can deliver them again, load them. {describe_choice(attempt.log.name)}",
             count=count,
         )
 
@@ -52,6 +54,11 @@ def require_none(attempt: Attempt) -> None:
 def describe(table: TableRef, count: int) -> str:
     """Describe the survivors in a clause."""
     return f"only the published table {table} has the last change of {format_count(count, 'key')}"
+
+
+def describe_choice(topic: str) -> str:
+    """Name the repairs that keep and drop the survivors, and the loss that they confirm."""
+    return f"{describe_repair_choice(topic)} Even if they are kept, {LOSS}."
 
 
 def count_survivors(attempt: Attempt) -> int:

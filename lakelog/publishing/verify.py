@@ -7,7 +7,6 @@ from typing import TYPE_CHECKING
 from lakelog.errors import Damaged, InvalidConfig, NotFound
 from lakelog.latest.erasure import erased
 from lakelog.model.equality import build_comparable_sql
-from lakelog.model.hints import describe_repair_choice
 from lakelog.model.names import TableRef, quote_identifier
 from lakelog.model.text import format_count
 from lakelog.model.topic_log import TopicLog
@@ -43,7 +42,7 @@ def verify_published(log: TopicLog, *, sample: float = 1.0) -> tuple[list[str], 
     if pending is not None:
         attempt = Attempt(log, table, state, pending, erased.read_erasures(log.spark, log.root, log.uuid))
         if (ahead := survivors.count_survivors(attempt)) and not ownership.find_other_lake(log, table, state):
-            return [f"{survivors.describe(table, ahead)}. {describe_repair_choice(log.name)}"], []
+            return [f"{survivors.describe(table, ahead)}. {survivors.describe_choice(log.name)}"], []
     behind = f"The published table {table} is behind the latest table"
     try:
         if state.cursor is None:

@@ -81,7 +81,7 @@ def add_removed(
     log: TopicLog, stored: DataFrame, rows: Iterable[BatchRow], *, reason: str, source: str, now: int
 ) -> None:
     """Copy records as the log stores them into the quarantine, given their batch rows. Idempotent per ``source``."""
-    _ensure_table(log)
+    ensure_table(log)
     value = widen_column(F.col("value"), stored.schema["value"].dataType, log.types.value).alias("value")
     record = [value if name == "value" else F.col(name) for name in RECORD_COLUMNS]
     metadata = {
@@ -136,7 +136,7 @@ def add_rejected(
         ends: Each partition's log end offset before the append.
         earlier: The batch ID of an earlier attempt. Under a token it is fenced, so it must differ from ``batch``.
     """
-    _ensure_table(log)
+    ensure_table(log)
     ordered = not log.rule.versioned
     rows = screening.select_quarantined(screened, ordered=ordered, partitions=log.partitions)
     reason = F.coalesce(F.regexp_replace(drop_kind(F.col("problem")), "\t", ": "), F.lit(GATE_FAILED))
@@ -352,7 +352,7 @@ def close(log: TopicLog, selected: DataFrame, outcome: str, *, note: str | None,
 
 def update_rows(log: TopicLog, selected: DataFrame, clause: str, **columns: Column) -> None:
     """Apply a MERGE clause to the selected rows. ``columns`` are added to the MERGE source."""
-    _ensure_table(log)
+    ensure_table(log)
     _merge(
         log,
         selected.select(*ID_COLUMNS, *[column.alias(name) for name, column in columns.items()]),
@@ -378,7 +378,7 @@ def _build_metadata_columns(values: Mapping[str, Column]) -> list[Column]:
     return [values.get(name, F.lit(None)).cast(sql_type).alias(name) for name, sql_type in types.items()]
 
 
-def _ensure_table(log: TopicLog) -> None:
+def ensure_table(log: TopicLog) -> None:
     """Create the table, or evolve its schema to the current columns and types."""
     stored = table_properties.read(log.spark, log.quarantine)
     if stored is not None and stored.get(IDENTITY) == log.uuid:

@@ -260,5 +260,5 @@ def _pass_on(topic: Topic) -> dict[str, str]:
     }
     if erased_keys.count_erased(topic.log, stored):
         save_reconstructed_limits(topic.log, topic._context.read_end(), erased_keys.list_lineage(topic.log, stored))
-        properties |= erased_keys.build_ancestry(topic.uuid, stored)
+        properties |= erased_keys.build_ancestry(topic.log, topic.uuid, stored)
     return {name: text for name, text in properties.items() if text is not None}

@@ -45,20 +45,20 @@ class SmallTable:
             Conflict: Retries ran out, or waiting for the table lock timed out. Nothing was written.
         """
         if table_properties.read(spark, self.table) is None:
-            self._create(spark)
+            self.create(spark)
         source = frames.create_local_frame(spark, self.columns, rows).coalesce(1)
         return retry_on_conflict(self.table, lambda: tables.merge_few_rows(source, self.table, on=on, clauses=clauses))
 
     def append(self, rows: DataFrame) -> None:
         """Append rows that need not fit in the driver, creating the table if needed."""
         if table_properties.read(rows.sparkSession, self.table) is None:
-            self._create(rows.sparkSession)
+            self.create(rows.sparkSession)
         retry_on_conflict(self.table, lambda: tables.append(rows, self.table))
 
     def replace(self, spark: SparkSession, rows: Sequence[tuple[Any, ...]], *, where: str) -> None:
         """Replace the rows that match ``where`` by rewriting the table, which takes half the Spark jobs of a MERGE."""
         if table_properties.read(spark, self.table) is None:
-            self._create(spark)
+            self.create(spark)
         added = frames.create_local_frame(spark, self.columns, rows)
 
         def write() -> None:
@@ -68,7 +68,8 @@ class SmallTable:
 
         retry_on_conflict(self.table, write)
 
-    def _create(self, spark: SparkSession) -> None:
+    def create(self, spark: SparkSession) -> None:
+        """Create the empty table, or wait for another process that is creating it."""
         empty = frames.create_local_frame(spark, self.columns, [])
         try:
             tables.create(

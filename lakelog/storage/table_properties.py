@@ -31,6 +31,10 @@ PARTITIONS = f"{PREFIX}topic.partitions"
 COMMENTS = f"{PREFIX}topic.comments"
 # The id of the topic whose export this one was imported from.
 ORIGINAL = f"{PREFIX}topic.original"
+# Set on the log of a copy, as JSON: a digest of the ``request``, and a digest of the old log's ``end`` at that time.
+COPIED = f"{PREFIX}topic.copied"
+# The ids of the topics that this one was made from or has replaced, separated by spaces. Their erasures apply.
+ANCESTORS = f"{PREFIX}topic.ancestors"
 FORMAT_VERSION = 2
 # Spark shows this when a name or value matches its secret pattern, even by accident ("hourly" contains "url").
 REDACTED = "*********(redacted)"

@@ -4,21 +4,28 @@ from __future__ import annotations
 
 import errno
 import json
+import shutil
 from dataclasses import replace
 from pathlib import Path
 
+import pyarrow
 import pytest
+from deltalake import write_deltalake
 
-from lakelog import InvalidRequest
+from lakelog import Damaged, InvalidRequest, Lake
 from lakelog.api.base_lake import system_clock
 from lakelog.cli.console.failure import convert_failure
+from lakelog.job.commands.flags import VerifyFlags
 from lakelog.job.interrupt import to_lakelog_error
 from lakelog.job.leases import lease, runs_table
 from lakelog.job.reporting.report_files import format_metrics
 from lakelog.job.running.run import build_unstarted
+from lakelog.recovery.repair import damage, lost_tables
 from lakelog.storage.errors import translate_error
+from lakelog.storage.table_properties import IDENTITY
 from tests.printed import find_commands
 from tests.recovery.repair.damages import find_data_file
+from tests.tables import unpack_lake
 
 RUN = replace(build_unstarted("/lake", "t", InvalidRequest(""), 0), outcome="done", error=None, exit_code=0)
 
@@ -48,6 +55,52 @@ def test_unreadable_reports_are_not_ok(stored, cli):
     find_data_file(Path(stored.root, "_lakelog/runs")).unlink()
     assert read_state(cli, stored) == "unreadable"
     assert find_commands(cli(f"--root {stored.root} status").err, "verify --all --repair")
+
+
+@pytest.mark.parametrize("name", ["streams", "versions"])
+def test_doctor_checks_the_tables_that_few_lakes_have(stored, cli, name):
+    table = Path(stored.root, "_lakelog", name)
+    write_deltalake(table, pyarrow.table({"uuid": ["a"]}))
+    find_data_file(table).unlink()
+    assert f"{table}: " in cli(f"--root {stored.root} doctor").out
+
+
+@pytest.mark.parametrize(
+    ("count", "table"), [("snapshots", "_lakelog/snapshots"), ("quarantined", "orders/quarantine")]
+)
+def test_run_report_shows_that_a_table_is_lost(stored, monkeypatch, count, table):
+    monkeypatch.setattr(lost_tables, "_has_quarantined", lambda *arguments: False)
+    orders = stored.topic("orders")
+    for folder in (table, "_lakelog/locks"):
+        shutil.rmtree(Path(stored.root, folder))
+    for identity, number in (("a replaced topic", 1), (orders.uuid, 0), (orders.uuid, 1)):
+        orders.require_whole()
+        run = build_unstarted(stored.root, "orders", InvalidRequest("no"), stored.clock())
+        run = replace(run, counts={"appended": 5, count: number}, schedule={"properties": {IDENTITY: identity}})
+        runs_table.record(stored.root, [run], None)
+    with pytest.raises(Damaged, match=f"{table} is missing"):
+        orders.require_whole()
+
+
+@pytest.mark.parametrize(
+    "archive", sorted(Path(__file__).parents[1].glob("data/release-*.tar.gz")), ids=lambda path: path.name
+)
+def test_lake_of_an_earlier_release_is_not_damaged(archive, tmp_path):
+    unpack_lake(archive, tmp_path)
+    root = str(next(tmp_path.rglob("_lakelog/runs")).parents[1])
+    assert damage.find_damage(None, root, None) == {}
+    lake = Lake(root)
+    for name in lake.topics():
+        lake.topic(name).require_whole()
+
+
+def test_shared_loss_uses_up_the_confirmation(stored, monkeypatch):
+    monkeypatch.setattr(VerifyFlags, "verify", lambda flags, lake, name: flags.confirm)
+    flags = VerifyFlags(repair=True, confirm=True)
+    record_run(stored, "first")
+    assert list(map(flags.bind(stored, "ab"), "ab")) == [True, True]
+    find_data_file(Path(stored.root, "_lakelog/runs")).unlink()
+    assert list(map(flags.bind(stored, "ab"), "ab")) == [True, False]
 
 
 def test_unreadable_source_is_not_ok(stored, cli, tmp_path, monkeypatch):

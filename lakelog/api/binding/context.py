@@ -189,7 +189,7 @@ class TopicContext:
         if not dry_run:
             end = self.prepare_write(pin=True)
             # Such an operation may bring back old rows, which only the list of erased keys keeps out.
-            require_listed(self.log, end)
+            require_listed(self.log, end, self.properties)
             return end
         self.refresh()
         return read_log_end(self.log, pin=True)

@@ -133,7 +133,7 @@ class NativeBackend:
         # Imported lazily because it loads the write paths.
         from lakelog.recovery.repair import damage
 
-        damage.require_whole(self._context.log)
+        damage.require_whole(self._context.log, self._context.properties)
 
     @property
     def _key(self) -> DeltaType:

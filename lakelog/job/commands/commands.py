@@ -310,7 +310,8 @@ def _erase(work: JobContext) -> Outcome:
 def _verify(work: JobContext) -> Outcome:
     flags = VerifyFlags.of(vars(work.given))
     if work.given.all:
-        outcomes = apply_to_topics(flags.list_topics(work.lake), lambda name: flags.verify(work.lake, name))
+        names = flags.list_topics(work.lake)
+        outcomes = apply_to_topics(names, flags.bind(work.lake, names))
         return _report_outcomes(outcomes, flags.json_key)
     return _report_result(flags.verify(work.lake, work.given.topic))
 

@@ -2,8 +2,8 @@
 
 from __future__ import annotations
 
-from collections.abc import Mapping, Sequence
-from dataclasses import dataclass
+from collections.abc import Callable, Mapping, Sequence
+from dataclasses import dataclass, replace
 from typing import TYPE_CHECKING, Any, TypeVar
 
 from lakelog.errors import InvalidRequest
@@ -209,7 +209,7 @@ class VerifyFlags(Flags):
     repair: bool = flag(False, "Fix problems: derive what one table has lost from the others.")
     sample: float = flag(1.0, "Fraction of the keys to recompute, above 0 and at most 1.", metavar="FRACTION")
     dry_run: bool = flag(False, "With --repair, show the steps without taking them.")
-    confirm: bool = flag(False, "With --repair, accept the losses that it lists.")
+    confirm: bool = flag(False, "With --repair, accept the losses that it has listed. Further losses stop it again.")
     rewind: bool = flag(False, "With --repair, drop the changes that an older log lacks, instead of keeping them.")
 
     def __post_init__(self) -> None:
@@ -227,6 +227,14 @@ class VerifyFlags(Flags):
         if self.repair:
             return lake.repair(name, dry_run=self.dry_run, confirm=self.confirm, rewind=self.rewind)
         return lake.topic(name).verify(sample=self.sample)
+
+    def bind(self, lake: BaseLake, names: Sequence[str]) -> Callable[[str], Verified | Repaired]:
+        """Return `verify` for each of these topics. A loss that they share uses up the confirmation for them all."""
+        from lakelog.api.operations.repair.lake import has_shared_losses
+
+        is_shared = self.confirm and len(names) > 1 and has_shared_losses(lake._context)
+        later = replace(self, confirm=False) if is_shared else self
+        return lambda name: (self if name == names[0] else later).verify(lake, name)
 
     def list_topics(self, lake: BaseLake) -> list[str]:
         """List the topics of ``--all``."""

@@ -19,13 +19,11 @@ from lakelog.model.spark_functions import F
 from lakelog.model.text import format_count
 from lakelog.model.topic_log import TopicLog
 from lakelog.storage import table_properties
-from lakelog.storage.table_properties import PREFIX
+from lakelog.storage.table_properties import ANCESTORS, PREFIX
 
 if TYPE_CHECKING:
     from pyspark.sql import Column
 
-# The ids of the topics that this one was made from or has replaced, separated by spaces. Their erasures apply.
-ANCESTORS = f"{PREFIX}topic.ancestors"
 # By ancestor, the current name of each of its key columns, as JSON. Set only once a copy has renamed a key column.
 RENAMED_KEYS = f"{PREFIX}topic.ancestors.keys"
 ADVICE = "Remove such keys from the source. To load one again, append a record for it."
@@ -38,11 +36,11 @@ def describe_erased(count: int) -> str:
 
 
 def build_ancestry(
-    parent: str, properties: Mapping[str, str], renames: Mapping[str, str] | None = None
+    log: TopicLog, parent: str, properties: Mapping[str, str], renames: Mapping[str, str] | None = None
 ) -> dict[str, str]:
     """Return the properties of a topic that is made from the topic with this id and these properties.
 
-    ``renames`` has the new names of the parent's key columns, if they change.
+    ``log`` is any topic of the same lake. ``renames`` has the new names of the parent's key columns, if they change.
     """
     ancestors = [parent, *properties.get(ANCESTORS, "").split()]
     renamed = json.loads(properties.get(RENAMED_KEYS, "{}"))
@@ -50,7 +48,12 @@ def build_ancestry(
         for uuid in ancestors:
             earlier = {old: renames.get(name, name) for old, name in renamed.get(uuid, {}).items()}
             renamed[uuid] = {**renames, **earlier}
-    return {ANCESTORS: " ".join(ancestors), **({RENAMED_KEYS: json.dumps(renamed)} if renamed else {})}
+    inherited = lost_erasures.count_with_keys(erased.read_erasures(log.spark, log.root, *ancestors))
+    return {
+        ANCESTORS: " ".join(ancestors),
+        lost_erasures.INHERITED: str(inherited),
+        **({RENAMED_KEYS: json.dumps(renamed)} if renamed else {}),
+    }
 
 
 def list_lineage(log: TopicLog, properties: Mapping[str, str]) -> list[str]:
@@ -60,15 +63,14 @@ def list_lineage(log: TopicLog, properties: Mapping[str, str]) -> list[str]:
 
 def count_erased(log: TopicLog, properties: Mapping[str, str]) -> int:
     """Count the keys that were erased in a topic and in each of its ancestors."""
-    lost_erasures.require_listed(log, read_log_end(log))
-    return len({item.digest for item in erased.read_erasures(log.spark, log.root, *list_lineage(log, properties))})
+    return len({item.digest for item in read_erasures(log, read_log_end(log), properties)})
 
 
 def read_erasures(log: TopicLog, end: LogEnd, properties: Mapping[str, str]) -> list[Erasure]:
     """Return the erased keys of a topic and of its ancestors.
 
     Raises:
-        Damaged: The list has lost an erasure of the topic.
+        Damaged: The list has lost one of those erasures.
 
     Cost: at most one metadata query on Spark, and none in a lake without erasures.
     """
@@ -76,7 +78,7 @@ def read_erasures(log: TopicLog, end: LogEnd, properties: Mapping[str, str]) -> 
     if ANCESTORS not in properties and all(tail.state.sequence == 1 for tail in end.tails.values()):
         return []
     erasures = erased.read_erasures(log.spark, log.root, *list_lineage(log, properties))
-    lost_erasures.require_listed(log, end, erasures)
+    lost_erasures.require_listed(log, end, properties, erasures)
     return erasures
 
 

@@ -1,12 +1,13 @@
 """Notice that the list of erased keys has lost entries, and restore them from the log.
 
-The log's state counts the topic's erasures, and its earlier state rows keep the intent of each.
+The log's state counts the topic's erasures, and its earlier state rows keep the intent of each. Of the erasures that
+it has inherited through a copy, an import or a replacement, the log has only the number.
 """
 
 from __future__ import annotations
 
 import uuid
-from collections.abc import Sequence
+from collections.abc import Iterable, Mapping, Sequence
 
 from lakelog.errors import NOTHING_WRITTEN, Damaged
 from lakelog.latest.erasure import erased
@@ -19,10 +20,21 @@ from lakelog.model.names import TableRef
 from lakelog.model.text import format_count
 from lakelog.model.topic_log import TopicLog
 from lakelog.storage.reader import SparkReader
+from lakelog.storage.table_properties import ANCESTORS, COPIED, ORIGINAL, PREFIX
+
+# The number of the ancestors' erasures that the list had when the topic was created.
+INHERITED = f"{PREFIX}topic.ancestors.erasures"
 
 
-def require_listed(log: TopicLog, end: LogEnd, erasures: Sequence[Erasure] | None = None) -> None:
-    """Raise `Damaged` if the list lacks an erasure of the topic. Given the ``erasures``, this runs no Spark job."""
+def require_listed(
+    log: TopicLog, end: LogEnd, properties: Mapping[str, str], erasures: Sequence[Erasure] | None = None
+) -> None:
+    """Raise `Damaged` if the list lacks an erasure of the topic or of an ancestor.
+
+    Given the ``erasures`` of them all, this runs no Spark job.
+    """
+    if inherited := count_lost_inherited(log, properties, erasures):
+        raise build_error(log, inherited)
     count = max(state.erasures for state in end.states().values())
     # Earlier releases did not count, but their erasures raised this offset.
     is_uncounted = not count and any(state.deletes_from > state.origin for state in end.states().values())
@@ -33,6 +45,30 @@ def require_listed(log: TopicLog, end: LogEnd, erasures: Sequence[Erasure] | Non
     erasures = erased.read_erasures(log.spark, log.root, log.uuid) if erasures is None else erasures
     if (lost := count - len({erasure.id for erasure in erasures if erasure.uuid == log.uuid})) > 0:
         raise build_error(log, lost)
+
+
+def count_with_keys(erasures: Iterable[Erasure]) -> int:
+    """Count the erasures among these entries, except those that `relist` has entered without their keys."""
+    return len({erasure.id for erasure in erasures if erasure.digest != erasure.id})
+
+
+def get_inherited_count(properties: Mapping[str, str]) -> int:
+    """Return how many erasures of a topic's ancestors the list must have."""
+    # Earlier releases did not count, but a replacement recorded its ancestors only if they had an erasure.
+    is_replacement = ANCESTORS in properties and COPIED not in properties and ORIGINAL not in properties
+    return int(properties.get(INHERITED, 1 if is_replacement else 0))
+
+
+def count_lost_inherited(
+    log: TopicLog, properties: Mapping[str, str], erasures: Sequence[Erasure] | None = None
+) -> int:
+    """Count the ancestors' erasures that the list lacks. It is read unless its ``erasures`` are given."""
+    expected = get_inherited_count(properties)
+    if not expected:
+        return 0
+    if erasures is None:
+        erasures = erased.read_erasures(log.spark, log.root, *properties[ANCESTORS].split())
+    return max(0, expected - count_with_keys(erasure for erasure in erasures if erasure.uuid != log.uuid))
 
 
 def build_error(log: TopicLog, count: int) -> Damaged:

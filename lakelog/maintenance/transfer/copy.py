@@ -121,7 +121,7 @@ def copy_log(
         before: after for before, after in reshaping.trace_renames(old).items() if before in keys and before != after
     }
     save_reconstructed_limits(old, state.end)
-    identity |= build_ancestry(old.uuid, table_properties.read(old.spark, old.table) or {}, renames)
+    identity |= build_ancestry(old, old.uuid, table_properties.read(old.spark, old.table) or {}, renames)
     bronze.create(
         new.spark,
         table,

@@ -8,7 +8,7 @@ from lakelog.checks import adopted_keys, redelivery, revivals
 from lakelog.errors import Conflict, InvalidRequest, OffsetOutOfRange
 from lakelog.latest import evolution, merge, silver
 from lakelog.latest.erasure import erased
-from lakelog.latest.erasure.erased_keys import ANCESTORS, RENAMED_KEYS
+from lakelog.latest.erasure.erased_keys import RENAMED_KEYS
 from lakelog.log.tokens import TOKEN_PARTITION, TOKEN_SEGMENTS
 from lakelog.maintenance.transfer import export_registry, manifest
 from lakelog.maintenance.transfer.manifest import LOG, SILVER, Manifest
@@ -24,7 +24,7 @@ from lakelog.model.topic_log import TopicLog
 from lakelog.storage import history, table_properties
 from lakelog.storage.file_reader import create_reader
 from lakelog.storage.statement import use_writer_conf
-from lakelog.storage.table_properties import COMMENTS, PREFIX
+from lakelog.storage.table_properties import ANCESTORS, COMMENTS, PREFIX
 
 if TYPE_CHECKING:
     from pyspark.sql import DataFrame

@@ -79,7 +79,7 @@ def load(
             **{PREFIX + setting: text for setting, text in metadata.settings.items()},
             create.IMPORTED: f"{version} {metadata.identity}",
         }
-        properties |= build_ancestry(metadata.uuid, properties)
+        properties |= build_ancestry(log, metadata.uuid, properties)
         bronze.create(
             spark,
             table,

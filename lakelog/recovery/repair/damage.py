@@ -3,20 +3,22 @@
 from __future__ import annotations
 
 import json
-from collections.abc import Iterable
-from typing import TYPE_CHECKING
+from collections.abc import Iterable, Mapping
+from typing import TYPE_CHECKING, Any
 
 from lakelog.errors import Damaged
 from lakelog.latest import merge
 from lakelog.latest.erasure import lost_erasures
+from lakelog.maintenance.maintain import SYSTEM_TABLES
 from lakelog.metadata.progress import read_progress
-from lakelog.metadata.tail import read_log_end
+from lakelog.metadata.tail import LogEnd, read_log_end
 from lakelog.model.hints import heal_hint
 from lakelog.model.names import TableRef
 from lakelog.model.text import format_count
 from lakelog.model.topic_log import TopicLog
 from lakelog.publishing import columns, target
 from lakelog.publishing.conversion import fold_name
+from lakelog.recovery.repair import lost_tables, spark_only
 from lakelog.storage.errors import build_damaged_file_error
 from lakelog.storage.salvage.survey import Survey, survey_table
 
@@ -24,7 +26,6 @@ if TYPE_CHECKING:
     from pyspark.sql import SparkSession
 
 TOPIC_TABLES = ("bronze", "silver", "quarantine")
-SYSTEM_TABLES = ("runs", "erased", "snapshots", "verdicts", "positions", "exports", "streams")
 # What the rows of a table are, unless they can be derived again. `refill` and `describe_own_columns` cover the rest.
 CONTENTS = {
     "quarantine": "quarantined records, which can then not be requeued",
@@ -34,14 +35,48 @@ CONTENTS = {
     "verdicts": "the results of quality checks",
     "positions": "the positions of consumer groups",
     "exports": "the directories of exports, which an erasure then no longer finds",
+    "versions": "the versions of deleted keys, so an old record that brings one back is no longer reported",
+}
+# What is lost with a whole table.
+DROPPED = CONTENTS | {
+    "bronze": "the history, the unmerged records and the positions of the sources",
+    "silver": "its earlier versions with their snapshots, and any rows that only it has",
+    "runs": "the run reports and the lake's defaults",
+    "streams": "nothing that the next run cannot find again",
 }
 
 
 def find_damage(spark: SparkSession | None, root: str, topic: str | None) -> dict[str, Survey]:
-    """Survey a topic's own tables, or without a topic the system tables. Return the damaged ones by name."""
+    """Survey a topic's own tables, or without a topic the system tables. Return the damaged ones by name.
+
+    Raises:
+        Damaged: A table that cannot be surveyed is unreadable.
+    """
     names = SYSTEM_TABLES if topic is None else TOPIC_TABLES
     surveys = {name: survey_table(spark, TableRef.of(root, topic or "_lakelog", name)) for name in names}
+    for name in names:
+        if spark is not None and surveys[name] is None:
+            _require_readable(spark, root, topic, name)
     return {name: survey for name, survey in surveys.items() if survey is not None and survey.problems}
+
+
+def _require_readable(spark: SparkSession, root: str, topic: str | None, name: str) -> None:
+    table = TableRef.of(root, topic or "_lakelog", name)
+    # A rebuild replaces the data files of the latest table.
+    problem = spark_only.find_problem(spark, table, with_data=name != "silver")
+    if problem is None:
+        return
+    if topic and name == "bronze" and spark_only.find_problem(spark, TableRef.of(root, topic, "silver")):
+        raise build_both_lost_error(topic)
+    raise spark_only.build_error(table, problem, topic, loss=DROPPED[name])
+
+
+def build_both_lost_error(topic: str) -> Damaged:
+    """Build the error for a log of which nothing can be kept, and a latest table that cannot stand in for it."""
+    return Damaged(
+        f"{topic}: the log is missing or unreadable, and the latest table has lost files, so their rows are lost.",
+        fix="Restore one of them from a backup, or delete the topic and adopt its published table.",
+    )
 
 
 def find_published_damage(log: TopicLog) -> Survey | None:
@@ -57,15 +92,21 @@ def require_undamaged(surveys: Iterable[Survey | None]) -> None:
         raise build_damaged_file_error(survey.table, survey.summarize())
 
 
-def require_whole(log: TopicLog) -> None:
-    """Raise `Damaged` if a table of the topic has lost a file, or if the lake has lost one of its erasures."""
+def require_whole(log: TopicLog, properties: Mapping[str, str]) -> None:
+    """Raise `Damaged` if a table of the topic has lost a file, if its tables disagree, or if bookkeeping is lost."""
     require_undamaged([*find_damage(log.spark, log.root, log.name).values(), find_published_damage(log)])
     merged = read_progress(log)
     end = read_log_end(log, pin=True)
     if end.intent is None:
         merge.require_same_log(log, merged, end)
-    if lost := lost_erasures.find_lost(log, end):
-        raise lost_erasures.build_error(log, len(lost))
+    require_bookkeeping(log, end, properties)
+
+
+def require_bookkeeping(log: TopicLog, end: LogEnd, properties: Mapping[str, str]) -> None:
+    """Raise `Damaged` if the lake has lost an erasure that applies to the topic, or a table that it has used."""
+    if count := len(lost_erasures.find_lost(log, end)) + lost_erasures.count_lost_inherited(log, properties):
+        raise lost_erasures.build_error(log, count)
+    lost_tables.require_none(log, properties)
 
 
 def require_definition(survey: Survey, topic: str) -> None:
@@ -95,14 +136,19 @@ def describe_losses(name: str, survey: Survey) -> list[str]:
     return [f"{survey.table} loses {describe_lost_rows(survey)}: {CONTENTS[name]}{defaults}"]
 
 
-def describe_own_columns(log: TopicLog, survey: Survey) -> list[str]:
-    """Say which values the published table loses, because the topic does not have their columns."""
+def list_own_columns(log: TopicLog, schema: Mapping[str, Any]) -> list[str]:
+    """List the columns in the published table's JSON schema that neither a publish nor Delta fills."""
     written = set(map(fold_name, columns.build_table_schema(log).names))
-    own = [
+    return [
         field["name"]
-        for field in json.loads(survey.metadata["schemaString"])["fields"]
+        for field in schema["fields"]
         if fold_name(field["name"]) not in written and "delta.generationExpression" not in field["metadata"]
     ]
+
+
+def describe_own_columns(log: TopicLog, survey: Survey) -> list[str]:
+    """Say which values the published table loses, because the topic does not have their columns."""
+    own = list_own_columns(log, json.loads(survey.metadata["schemaString"]))
     if not own or not survey.has_lost_rows:
         return []
     return [f"{survey.table} loses the values of its own columns ({', '.join(own)}) in {describe_lost_rows(survey)}"]

@@ -7,6 +7,7 @@ from collections.abc import Mapping
 from typing import TYPE_CHECKING
 
 from lakelog.latest import evolution
+from lakelog.log.bronze import LOG_PROPERTIES
 from lakelog.maintenance.create import build_identity
 from lakelog.metadata.pause import PAUSED
 from lakelog.metadata.progress import Progress
@@ -21,7 +22,6 @@ if TYPE_CHECKING:
 
 # Reports are printed and kept for weeks, so they leave out what is long, or may quote a user's text or a source's.
 UNREPORTED = (TYPES, COMMENTS, PAUSED, f"{PREFIX}topic.init", f"{PREFIX}topic.reverted.files", f"{PREFIX}part.")
-LOG_PROPERTIES = {"delta.dataSkippingStatsColumns": "offset,timestamp", "delta.enableChangeDataFeed": "false"}
 
 
 def select_reported(properties: Mapping[str, str]) -> dict[str, str]:

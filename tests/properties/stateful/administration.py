@@ -85,6 +85,17 @@ def publish_without_a_file(episode):
     publish(episode)
 
 
+@operation(1, when=lambda episode: episode.model.merged and len(list_tables(episode)) == 3)
+def repair_a_lost_published_file(episode):
+    """The repair must also take the log and the latest table for healthy, whatever has happened to them."""
+    publish(episode)
+    files = list_data_files(episode.lake.spark, list_tables(episode)[-1])
+    for file in files:
+        file.unlink()
+    assert len(episode.topic.repair().problems) == bool(files)
+    publish(episode)
+
+
 def _draw_file(episode, table):
     # File names are random, so they cannot order the choice of a seed.
     files = sorted(list_data_files(episode.lake.spark, table), key=lambda file: (file.parent, file.stat().st_mtime_ns))

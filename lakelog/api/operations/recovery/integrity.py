@@ -8,8 +8,8 @@ from typing import TYPE_CHECKING
 
 from lakelog.api.binding.context import TopicContext
 from lakelog.api.operations.inspection import list_snapshot_positions
+from lakelog.errors import Damaged
 from lakelog.latest import silver, verify
-from lakelog.latest.erasure import lost_erasures
 from lakelog.latest.verify import Snapshots
 from lakelog.metadata.tail import read_log_end
 from lakelog.model.positions import SnapshotPosition
@@ -37,8 +37,11 @@ def verify_topic(context: TopicContext, *, sample: float) -> Verified:
         result = verify.verify(log, load_snapshots(context), sample)
         # Comparing with a damaged latest table would only repeat its problems.
         problems, warnings = verify_published(log, sample=sample) if result.ok else (result.problems, [])
-        if result.ok and (unlisted := lost_erasures.find_lost(log, read_log_end(log, pin=True))):
-            problems.append(str(lost_erasures.build_error(log, len(unlisted))))
+        if result.ok:
+            try:
+                damage.require_bookkeeping(log, read_log_end(log, pin=True), context.properties)
+            except Damaged as error:
+                problems.append(str(error))
         lost = time_travel.describe_lost_snapshots(log)
         return replace(result, problems=problems, warnings=[*result.warnings, *lost, *warnings])
 

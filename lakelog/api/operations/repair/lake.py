@@ -13,12 +13,13 @@ from lakelog.api.operations.repair import files, log, stages
 from lakelog.api.operations.repair.plan import PreviewEnded, RepairPlan
 from lakelog.errors import Damaged, InvalidRequest, NotFound, TopicNotFound
 from lakelog.latest import derived_views, views
+from lakelog.maintenance.maintain import SYSTEM_TABLES
 from lakelog.metadata.progress import read_progress, read_stored_progress
 from lakelog.metadata.tail import read_log_end
 from lakelog.model.names import TableRef, check_topic_name
 from lakelog.model.results import Repaired
 from lakelog.model.text import format_count, hints_for_topic
-from lakelog.recovery.repair import damage, topic_definition
+from lakelog.recovery.repair import damage, spark_only, topic_definition
 from lakelog.recovery.repair.refill import Shortfall
 from lakelog.storage import frames, table_properties, tables
 from lakelog.storage.filesystem import list_directory
@@ -42,11 +43,12 @@ def repair_by_name(context: LakeContext, plan: RepairPlan) -> Repaired:
     """Repair a topic and the lake's system tables. See `Lake.repair`."""
     name = plan.topic
     with contextlib.suppress(PreviewEnded), hints_for_topic(name), tables.translate_errors(name):
-        if _read_identity(context, name) is None:
-            # This raises the usual error for an unknown topic, before anything is written.
-            context.open_registered(name)
+        # This raises the usual error for an unknown topic, before anything is written. Damage is reported below.
+        with contextlib.suppress(Damaged):
+            if _read_identity(context, name) is None:
+                context.open_registered(name)
         files.salvage_tables(context.spark, context.root, plan)
-        for system_table in () if plan.dry_run else damage.SYSTEM_TABLES:
+        for system_table in () if plan.dry_run else SYSTEM_TABLES:
             files.drop_if_empty(context.spark, TableRef.of(context.root, "_lakelog", system_table))
         if not context.is_lake():
             _recreate_lake_table(context, plan)
@@ -59,9 +61,14 @@ def repair_by_name(context: LakeContext, plan: RepairPlan) -> Repaired:
 
 def list_repairable(context: LakeContext) -> list[str]:
     """List the lake's topics, by their tables if its own list is unreadable."""
-    survey = survey_table(context.spark, context.table.table)
-    is_listed = not (survey and survey.problems) and context.is_lake()
+    is_listed = "runs" not in damage.find_damage(context.spark, context.root, None) and context.is_lake()
     return context.list_topics() if is_listed else list(_find_topics(context)) or context.list_topics()
+
+
+def has_shared_losses(context: LakeContext) -> bool:
+    """Return whether the system tables have losses, at which every topic's repair stops before it shows its own."""
+    damaged = damage.find_damage(context.table.session, context.root, None)
+    return any(survey.has_lost_rows for survey in damaged.values()) or ("runs" not in damaged and not context.is_lake())
 
 
 def _find_topics(context: LakeContext) -> dict[str, str]:
@@ -114,18 +121,17 @@ def _recreate_log(context: LakeContext, plan: RepairPlan) -> None:
     latest = TableRef.of(context.root, name, "silver")
     if context.get_registered_uuid(name) is None:
         raise context.build_not_found_error(name)
-    if "silver" in damage.find_damage(spark, context.root, name):
-        raise Damaged(
-            f"{name}: the log is missing and the latest table has lost files, so their rows are lost.",
-            fix="Restore one of them from a backup, or delete the topic and adopt its published table.",
-        )
+    if "silver" in damage.find_damage(spark, context.root, name) or spark_only.find_problem(spark, latest):
+        raise damage.build_both_lost_error(name)
     merged = read_stored_progress(spark, latest)
     reported = topic_definition.read_reported(spark, context.root, name, merged.uuid)
     properties = reported or topic_definition.describe_rule(merged.rule)
     properties |= topic_definition.derive_properties(spark, latest, merged)
     topic = _LostTopic(context.user_session, context.root, name, context.clock, context.table.defaults, properties)
     shortfall = Shortfall(f"the log {topic.bronze} is missing", None, read_progress(topic.log, from_rows=True))
-    lost = "the column comments" if reported else "the column comments and all settings but the ordering rule"
+    lost = "the column comments and the choices of an init() in Python"
+    if not reported:
+        lost += " and all settings but the ordering rule"
     losses = [*log.describe_losses(shortfall, has_latest=True), f"{lost} are lost, and must be applied again"]
     plan.approve([shortfall.problem], "create it again from the latest table", losses)
     files.drop_if_empty(spark, topic.bronze)

@@ -7,12 +7,14 @@ from collections.abc import Mapping
 from dataclasses import replace
 
 from lakelog.api.binding.context import TopicContext
+from lakelog.api.operations.repair import bookkeeping
 from lakelog.api.operations.repair.plan import RepairPlan
 from lakelog.metadata.pause import PAUSED, format_pause
-from lakelog.publishing import target
+from lakelog.publishing import survivors, target
 from lakelog.recovery.repair import refill, topic_definition
 from lakelog.recovery.repair.refill import Shortfall
 
+REWIND_LOSS = "every later change is lost, including reverts and restores, unless a source delivers it again"
 POSITIONS_LOST = (
     "a repair could not tell how far the sources were read, so they will deliver again what they still have."
     " First remove any input that was reverted, or that is older than input which is gone"
@@ -27,6 +29,8 @@ def describe_losses(shortfall: Shortfall, *, has_latest: bool) -> list[str]:
         if has_latest
         else "the latest table is damaged too, so the records that the log lacks are lost unless they are published"
     ]
+    if not has_latest:
+        losses.append(survivors.LOSS)
     if shortfall.lacks_positions:
         losses.append("tokens and positions of sources may be lost, so the topic is paused until you have checked them")
     if shortfall.lacks_commits:
@@ -43,14 +47,16 @@ def refill_log(context: TopicContext, plan: RepairPlan) -> None:
         return
     is_choice = not shortfall.losses
     problem = shortfall.problem + (refill.describe_missing_rows(log, shortfall) if is_choice else "")
+    # A rewind takes effect with the rebuild, so the repair could not continue from a stop before that.
+    erasure_losses = bookkeeping.find_unlisted(context).losses if is_choice else []
     if plan.rewind and is_choice:
-        loss = "every later change is lost, including reverts and restores, unless a source delivers it again"
-        plan.approve([problem], "take the topic back to the state of its log", [loss], is_choice=True)
+        losses = [REWIND_LOSS, *erasure_losses]
+        plan.approve([problem], "take the topic back to the state of its log", losses, is_choice=True)
         if refill.has_erased_records(log, shortfall.version):
             without_latest = replace(shortfall, merged=None)
             plan.done += refill.refill(log, without_latest, context.properties, now=context.clock(), rebuild=False)
         return
-    losses = describe_losses(shortfall, has_latest=shortfall.merged is not None)
+    losses = describe_losses(shortfall, has_latest=shortfall.merged is not None) + erasure_losses
     plan.approve([problem], "write the rows of the latest table back into the log", losses, is_choice=is_choice)
     write_log(context, plan, shortfall, context.properties)
     context.refresh()

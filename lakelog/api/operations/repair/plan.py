@@ -37,22 +37,28 @@ class RepairPlan:
     ) -> None:
         """Note some problems, and return if the step that solves them may be taken.
 
+        A confirmation covers the first step that has losses, because that is where the same repair without it has
+        stopped. A later step with other losses stops again, and is the first of the next repair.
+
         Args:
             step: What the repair would do, in the imperative.
             losses: What no table can give back.
             is_choice: The user may want to rewind instead.
 
         Raises:
-            Damaged: There are losses, and they are not confirmed.
+            Damaged: There are losses that no confirmation covers.
             PreviewEnded: This is a dry run.
         """
         self.problems += problems
-        self.losses += [loss for loss in losses if loss not in self.losses]
+        unseen = [loss for loss in losses if loss not in self.losses]
+        is_confirmed = self.confirm and not self.losses
+        self.losses += unseen
         if self.dry_run:
             self.done += [step, "check the topic again, and repair any remaining problems"]
             raise PreviewEnded
-        if losses and not self.confirm:
-            accept = f"To accept that, run {heal_hint(self.topic, confirm=True)}. Otherwise use a backup."
+        if unseen and not is_confirmed:
+            flags = {"rewind": True} if self.rewind else {}
+            accept = f"To accept that, run {heal_hint(self.topic, confirm=True, **flags)}. Otherwise use a backup."
             raise Damaged(
                 f"{self.topic}: {'; '.join(problems)}. A repair would {step}, but {'; '.join(losses)}.",
                 effect=f"So far, {'; '.join(self.done)}." if self.done else "Nothing was changed.",

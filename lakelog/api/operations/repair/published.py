@@ -8,6 +8,7 @@ from lakelog.api.binding.context import TopicContext
 from lakelog.api.operations import merge, publishing
 from lakelog.api.operations.appending.append import append_prepared
 from lakelog.api.operations.repair.files import drop_if_empty, salvage_without_progress
+from lakelog.api.operations.repair.log import REWIND_LOSS
 from lakelog.api.operations.repair.plan import RepairPlan
 from lakelog.api.operations.topics import reloading
 from lakelog.errors import Damaged, NotFound
@@ -21,11 +22,11 @@ from lakelog.publishing import ownership, publish, survivors, target
 from lakelog.publishing.attempt import Attempt
 from lakelog.publishing.state import TableState, find_pending, read_state
 from lakelog.publishing.verify import verify_published
-from lakelog.recovery.repair import damage
-from lakelog.snapshots import time_travel
+from lakelog.recovery.repair import damage, spark_only
 from lakelog.storage import frames, tables
 from lakelog.storage.salvage.fsck import Loss, salvage_table
-from lakelog.storage.salvage.survey import Survey
+from lakelog.storage.salvage.survey import Survey, survey_table
+from lakelog.storage.statement import lock_for_commit
 
 
 def repair_published(context: TopicContext, plan: RepairPlan) -> None:
@@ -38,7 +39,11 @@ def repair_published(context: TopicContext, plan: RepairPlan) -> None:
     table = target.locate(log)
     if table is None:
         return
-    survey = damage.find_published_damage(log)
+    surveyed = survey_table(log.spark, table)
+    if surveyed is None and (unreadable := spark_only.find_problem(log.spark, table)):
+        _rewrite_through_spark(context, plan, table, unreadable)
+        return
+    survey = surveyed if surveyed is not None and surveyed.problems else None
     version = None if survey is None else _salvage(context, plan, survey)
     state = read_state(log, table)
     is_owned = ownership.OWNED_TABLE in context.properties if state is None else ownership.is_owned(log, table, state)
@@ -63,7 +68,11 @@ def repair_published(context: TopicContext, plan: RepairPlan) -> None:
     elif survey is None:
         plan.warnings += [] if plan.problems else verify_published(log)[0]
         return
-    written = publish.publish(log, table, version=version, overwrite=is_incomplete or plan.rewind, compare=True)
+    _publish(context, plan, table, version, overwrite=is_incomplete or plan.rewind)
+
+
+def _publish(context: TopicContext, plan: RepairPlan, table: TableRef, version: int | None, *, overwrite: bool) -> None:
+    written = publish.publish(context.log, table, version=version, overwrite=overwrite, compare=True)
     plan.done.append(
         f"published {format_count(written.inserted + written.updated + written.deleted, 'row')} to {table}"
     )
@@ -92,7 +101,7 @@ def stand_in_for_snapshot(context: TopicContext, plan: RepairPlan) -> bool:
     plan.approve(
         ["the latest table has lost rows that neither the truncated log nor a snapshot has"],
         "take them from the published table",
-        ["before the log start, unpublished changes and columns, timestamps, headers and deleted keys are lost"],
+        ["before the log start, unpublished changes and deleted keys are lost", survivors.LOSS],
     )
     if survey is not None and survey.metadata:
         salvage_without_progress(log, survey)
@@ -105,16 +114,8 @@ def _salvage(context: TopicContext, plan: RepairPlan, survey: Survey) -> int | N
     """Make the table readable, and return the version of the latest table to publish to it."""
     log = context.log
     damage.require_definition(survey, log.name)
-    is_owned = survey.metadata["id"] == context.properties.get(ownership.OWNED_TABLE)
-    if not is_owned or ownership.find_other_lake(log, survey.table, TableState(survey.version)):
-        raise Damaged(
-            f"{survey.table}: {survey.summarize()}. This lake has not published to that table.",
-            effect="The table is unchanged.",
-            fix=f"Repair it from the lake that has, or set {target.SETTING} to another table.",
-        )
-    if reloading.is_reloading(context):
-        raise reloading.build_error(context)
     problem = f"{survey.table}: {survey.summarize()}"
+    _require_rewritable(context, survey.table, survey.metadata["id"], TableState(survey.version), problem)
     plan.approve([problem], "write the published table again in place", damage.describe_own_columns(log, survey))
     # The audit comes first: readers are better off with an error than with a table that silently lacks rows.
     has_intact_history = len(survey.problems) == len(survey.lost)
@@ -122,6 +123,42 @@ def _salvage(context: TopicContext, plan: RepairPlan, survey: Survey) -> int | N
     salvage_table(log.spark, survey)
     plan.done.append(f"{survey.table} was made readable")
     return version
+
+
+def _rewrite_through_spark(context: TopicContext, plan: RepairPlan, table: TableRef, problem: str) -> None:
+    """Empty a table whose files only Spark can reach, and publish to it again. It keeps its id and its grants."""
+    log = context.log
+    if spark_only.find_problem(log.spark, table, with_data=False):
+        raise spark_only.build_error(table, problem, log.name, loss="its history, grants, properties and own columns")
+    state = read_state(log, table)
+    _require_rewritable(context, table, tables.read_table_id(log.spark, table), state, problem)
+    losses = ["readers see the table empty until it is published again, and its change feed shows every row as new"]
+    if own := damage.list_own_columns(log, tables.read(log.spark, table).schema.jsonValue()):
+        losses.append(f"{table} loses all values of its own columns ({', '.join(own)})")
+    pending = find_pending(log, state)
+    if (state is not None and state.foreign) or (pending is not None and not pending.is_known):
+        losses.append("any changes that only the published table has are lost")
+    plan.approve([problem], "write the published table again in place", losses)
+    version = _choose_version(context, table)
+    # Without a condition, Delta removes the files without reading them.
+    with lock_for_commit(log.spark, table), tables.translate_errors(table):
+        log.spark.sql(f"DELETE FROM {table.sql()}").collect()  # noqa: S608
+    _publish(context, plan, table, version, overwrite=True)
+
+
+def _require_rewritable(
+    context: TopicContext, table: TableRef, table_id: str, state: TableState | None, problem: str
+) -> None:
+    """Raise unless the damaged table is this topic's, and the topic has all the rows for it."""
+    is_owned = table_id == context.properties.get(ownership.OWNED_TABLE)
+    if not is_owned or ownership.find_other_lake(context.log, table, state):
+        raise Damaged(
+            f"{problem}. This lake has not published to that table.",
+            effect="The table is unchanged.",
+            fix=f"Repair it from the lake that has, or set {target.SETTING} to another table.",
+        )
+    if reloading.is_reloading(context):
+        raise reloading.build_error(context)
 
 
 def _choose_version(context: TopicContext, table: TableRef) -> int | None:
@@ -135,7 +172,7 @@ def _choose_version(context: TopicContext, table: TableRef) -> int | None:
             return newest
         with contextlib.suppress(Damaged, NotFound):
             if pending.is_known and not any(map(Loss.parse, pending.commits)):
-                time_travel.require_files(log, state.cursor.version)
+                spark_only.require_files(log.spark, log.silver, state.cursor.version)
                 return state.cursor.version
     return publishing.require_audit(context)
 
@@ -155,11 +192,9 @@ def _keep_survivors(context: TopicContext, plan: RepairPlan, table: TableRef, st
         return False
     problems = [survivors.describe(table, count)]
     if plan.rewind:
-        loss = "those changes are lost, unless a source delivers them again"
-        plan.approve(problems, "take the published table back to the state of the log", [loss], is_choice=True)
+        plan.approve(problems, "take the published table back to the state of the log", [REWIND_LOSS], is_choice=True)
         return True
-    loss = "their history, timestamps, headers and unpublished columns are lost"
-    plan.approve(problems, "append those changes to the log", [loss], is_choice=True)
+    plan.approve(problems, "append those changes to the log", [survivors.LOSS], is_choice=True)
     context.prepare_write()
     # The rows have passed the append's quality gate before.
     append_prepared(context, survivors.build_records(log, found), FileOptions(), AppendOptions())

@@ -9,16 +9,13 @@ import contextlib
 from dataclasses import replace
 
 from lakelog.api.binding.context import TopicContext
-from lakelog.api.operations import pausing
 from lakelog.api.operations.recovery.integrity import load_snapshots
 from lakelog.api.operations.recovery.restore import snapshot_restored_state
-from lakelog.api.operations.repair import files, log, published
+from lakelog.api.operations.repair import bookkeeping, files, log, published
 from lakelog.api.operations.repair.plan import PreviewEnded, RepairPlan
-from lakelog.errors import Damaged, LogIncomplete
-from lakelog.latest.erasure import lost_erasures
-from lakelog.metadata.tail import scan_log_end
+from lakelog.errors import LogIncomplete
 from lakelog.model.results import Repaired
-from lakelog.model.text import format_count, hints_for_topic
+from lakelog.model.text import hints_for_topic
 from lakelog.recovery import intents
 from lakelog.recovery.repair import repair
 from lakelog.snapshots import time_travel
@@ -45,7 +42,7 @@ def repair_rows(context: TopicContext, plan: RepairPlan) -> Repaired:
     context.cached_end = None
     files.salvage_latest_table(context.log, plan)
     log.refill_log(context, plan)
-    _relist_erasures(context, plan)
+    bookkeeping.relist_erasures(context, plan)
     lacks_snapshot = False
     try:
         result = repair.preview(context.log, load_snapshots(context)) if plan.dry_run else _rebuild(context)
@@ -60,6 +57,8 @@ def repair_rows(context: TopicContext, plan: RepairPlan) -> Repaired:
             published.repair_published(context, plan)
     if lacks_snapshot:
         snapshot_restored_state(context)
+    with contextlib.suppress(PreviewEnded):
+        bookkeeping.recreate_lost_tables(context, plan)
     plan.warnings += time_travel.describe_lost_snapshots(context.log)
     if plan.problems != result.problems and not plan.dry_run:
         version = tables.read_latest_version(context.spark, context.silver)
@@ -75,23 +74,3 @@ def _rebuild(context: TopicContext) -> Repaired:
     unfinished = intents.finish_before_repair(context.log, now=context.clock())
     context.refresh()
     return repair.repair(context.log, load_snapshots(context), now=context.clock(), unfinished=unfinished, begun=begun)
-
-
-def _relist_erasures(context: TopicContext, plan: RepairPlan) -> None:
-    try:
-        end = scan_log_end(context.log)
-    except Damaged:
-        # The next stage names the commit that has deleted the state rows.
-        return
-    lost = lost_erasures.find_lost(context.log, end)
-    if not lost:
-        return
-    losses = ["the last versions of the erased keys are lost, so an old record in new input can bring such a key back"]
-    if unknown := sum("digest" not in intent.arguments for intent in lost):
-        losses.append(f"the keys of {format_count(unknown, 'erasure')} are lost, and must be erased again")
-    problem = lost_erasures.build_error(context.log, len(lost)).problem.removesuffix(".")
-    plan.approve([problem], "list the erasures again from the log", losses)
-    if unknown:
-        pausing.pause_topic(context, "the list of erased keys was lost. Repeat each erasure of several keys")
-    lost_erasures.relist(context.log, end, lost)
-    plan.done.append(f"listed {format_count(len(lost), 'erasure')} again")

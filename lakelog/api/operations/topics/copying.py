@@ -16,6 +16,7 @@ from lakelog.api.operations.topics.lifecycle import validate_partitions
 from lakelog.api.topic import Topic
 from lakelog.checks import redelivery, revivals
 from lakelog.errors import NOTHING_WRITTEN, GateFailed, InvalidConfig, InvalidRequest, Refused, extend_message
+from lakelog.latest.erasure import lost_erasures
 from lakelog.latest.erasure.erased_keys import count_erased
 from lakelog.log.loads import Appends
 from lakelog.maintenance import create
@@ -39,10 +40,7 @@ from lakelog.publishing.publish import require_publishable
 from lakelog.quality import quarantine, suite_loader
 from lakelog.storage import frames, table_properties
 from lakelog.storage.lock import table_lock
-from lakelog.storage.table_properties import COMMENTS, IDENTITY, PREFIX
-
-# Set on the log of a copy, as JSON: a digest of the ``request``, and a digest of the old log's ``end`` at that time.
-COPIED = f"{PREFIX}topic.copied"
+from lakelog.storage.table_properties import COMMENTS, COPIED, IDENTITY, PREFIX
 
 
 def copy_topic(
@@ -159,6 +157,7 @@ def _create_log(
     take_published: bool,
 ) -> None:
     state = read_fresh_state(old)
+    lost_erasures.require_listed(old.log, state.end, old.properties)
     if partitions != old.partitions and any(tail.state.mirror for tail in state.end.tails.values()):
         raise InvalidRequest(
             f"{old.name} mirrors a Kafka topic, so its copy must keep the {format_count(old.partitions, 'partition')}.",

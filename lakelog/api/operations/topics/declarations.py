@@ -9,7 +9,6 @@ from typing import TYPE_CHECKING
 from lakelog.api.binding.context import TopicContext
 from lakelog.api.binding.lake_table import LakeTable
 from lakelog.api.operations.topics.configuration import require_publishable
-from lakelog.api.operations.topics.copying import COPIED
 from lakelog.api.operations.topics.inheritance import Inheritance, find_interrupted
 from lakelog.api.operations.topics.lifecycle import omit_setting_warnings, remove_remains
 from lakelog.errors import Invalid, InvalidConfig, LakelogError, Refused, extend_message
@@ -27,6 +26,7 @@ from lakelog.model.widening import add_fields, advise_on_views, order_fields, pl
 from lakelog.publishing import target
 from lakelog.snapshots import retention
 from lakelog.storage import frames
+from lakelog.storage.table_properties import COPIED
 
 if TYPE_CHECKING:
     from lakelog.api.base_lake import BaseLake
