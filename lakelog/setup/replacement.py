@@ -23,6 +23,7 @@ from lakelog.latest.erasure import erased_keys
 from lakelog.latest.erasure.erased_inputs import has_unrecorded_limits, save_reconstructed_limits
 from lakelog.latest.views import find_reader_view
 from lakelog.log import ledger
+from lakelog.metadata.adoption import TAKEOVER
 from lakelog.metadata.pause import PAUSED, parse_pause
 from lakelog.model import config, topic_defaults
 from lakelog.model.declarations import TopicDeclaration
@@ -182,6 +183,12 @@ class Replacement:
             self._dialog.warn(f"The topic stays {pause.describe()}")
         if self._topic is None:
             return []
+        if TAKEOVER in self.old.properties:
+            self._dialog.warn(
+                f"{self._name} has adopted a table. Loading the source again can lose manual edits, and the values of"
+                " kept and insert-only columns. To start again from the table's rows instead, repeat adopt with"
+                f" {spell_option('replace')}."
+            )
         self._require_publishable(self._topic, declared, texts)
         lost = LostInput(self._topic, settings.sources[self._name])
         self._lost = lost

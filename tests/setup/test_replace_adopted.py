@@ -1,0 +1,27 @@
+"""``init --replace`` on a topic that has adopted a table."""
+
+import pytest
+
+from lakelog import LakelogWarning
+
+pytestmark = pytest.mark.long
+
+
+def test_replacement_advises_adopting_again(spark, lake, tmp_path):
+    table = str(tmp_path / "production")
+    spark.sql("SELECT 1L AS id, 'edited' AS name").write.format("delta").save(table)
+    folder = tmp_path / "in"
+    folder.mkdir()
+    (folder / "day1.csv").write_text("id,name\n1,sent\n")
+    choices = {"key_columns": "id", "order_by": "none"}
+    lake.adopt("orders", table, key_columns="id")
+
+    with pytest.warns(LakelogWarning) as caught:
+        lake.init("orders", str(folder), **choices, replace=True, dry_run=True)
+    assert any("repeat adopt with replace=True" in str(warning.message) for warning in caught)
+
+    with pytest.warns(LakelogWarning) as caught:
+        adopted = lake.adopt("orders", table, source=str(folder), **choices, starting_after="day1.csv", replace=True)
+    assert any("start again from the rows of" in str(warning.message) for warning in caught)
+    lake.run(adopted.configuration)
+    assert spark.read.format("delta").load(table).collect() == [(1, "edited")]
