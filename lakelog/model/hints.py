@@ -201,7 +201,7 @@ def repair_hint(topic: str | None = None) -> str:
     return command_hint("repair()", "verify", topic, repair=True)
 
 
-def heal_hint(topic: str | None = None, **flags: bool) -> str:
+def lake_repair_hint(topic: str | None = None, **flags: bool) -> str:
     """Return `repair_hint` with flags, in a form that needs no open topic. Without a topic, it covers all."""
     topic = topic or get_hinted_topic()
     call = f"lake.repair({', '.join([repr(topic), *(f'{name}=True' for name in flags)])})"
@@ -211,11 +211,11 @@ def heal_hint(topic: str | None = None, **flags: bool) -> str:
 
 
 def describe_repair_choice(topic: str) -> str:
-    """Return both ways on for a topic whose log lacks changes that another table has."""
+    """Describe both choices for a topic whose log lacks changes that another table has."""
     return (
-        f"To keep these changes, run {heal_hint(topic, confirm=True)}. To drop them, because the older state was"
+        f"To keep these changes, run {lake_repair_hint(topic, confirm=True)}. To drop them, because the older state was"
         " restored on purpose or the sources will deliver them again,"
-        f" run {heal_hint(topic, confirm=True, rewind=True)}."
+        f" run {lake_repair_hint(topic, confirm=True, rewind=True)}."
     )
 
 

@@ -8,7 +8,7 @@ from collections.abc import Iterator
 from urllib.parse import unquote
 
 from lakelog.errors import NOTHING_WRITTEN, Conflict, Damaged, InvalidRequest, LakelogError, NotFound, NotReady, Refused
-from lakelog.model.hints import heal_hint
+from lakelog.model.hints import lake_repair_hint
 from lakelog.model.names import get_scheme, strip_file_scheme
 from lakelog.storage.catalog import is_lost_response, translate_restriction
 from lakelog.storage.local_spark.metastore import translate_unopened
@@ -131,7 +131,7 @@ def build_damaged_file_error(table: object, problem: str) -> Damaged:
     """Build the error for a table with a missing or corrupt file."""
     return Damaged(
         f"{table}: {problem.rstrip('.')}. A file of the table is missing or corrupt.",
-        fix=f"If lakelog writes this table, run {heal_hint()}. Otherwise restore it from a backup.",
+        fix=f"If lakelog writes this table, run {lake_repair_hint()}. Otherwise restore it from a backup.",
     )
 
 

@@ -11,7 +11,7 @@ from lakelog.api.binding.lake_table import TOPIC_PROPERTY_PREFIX, LakeTable
 from lakelog.api.topic import Topic
 from lakelog.errors import Damaged, InvalidRequest, LakelogError, TopicNotFound, build_needs_spark_error
 from lakelog.model.config import did_you_mean
-from lakelog.model.hints import command_hint, heal_hint
+from lakelog.model.hints import command_hint, lake_repair_hint
 from lakelog.model.names import TableRef, check_topic_name
 from lakelog.model.time_zones import SESSION_TIME_ZONE
 from lakelog.storage import own_session, table_properties
@@ -89,7 +89,7 @@ class LakeContext:
             raise TopicNotFound(
                 f"The topic {name} in {self.root} is being created or deleted, or that operation was interrupted.",
                 fix=f"Repeat its creation to complete the topic, or run {delete} to remove it."
-                f" If the lake's list of topics is an older copy, run {heal_hint(name)}.",
+                f" If the lake's list of topics is an older copy, run {lake_repair_hint(name)}.",
             )
         return topic
 
@@ -133,12 +133,13 @@ class LakeContext:
             if list_directory(self.spark, f"{bronze.path}/_delta_log"):
                 return Damaged(
                     f"{bronze}: its Delta log cannot be read. A file is missing or corrupt.",
-                    fix=f"Run {heal_hint(name)}."
+                    fix=f"Run {lake_repair_hint(name)}."
                     f" If a deletion of the topic was interrupted, run {delete} to complete it.",
                 )
         return TopicNotFound(
             f"The topic {name} is listed in {self.root}, but its log is not at {bronze}. A deletion was interrupted,"
             " or the directory was removed or replaced.",
-            fix=f"To recover it from the latest table, run {heal_hint(name)}. To remove the topic, run {delete}.",
+            fix=f"To recover it from the latest table, run {lake_repair_hint(name)}."
+            f" To remove the topic, run {delete}.",
             repairable=True,
         )

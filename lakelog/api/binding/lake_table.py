@@ -12,7 +12,7 @@ from typing import TYPE_CHECKING
 
 from lakelog.errors import Conflict, InvalidRequest, NotFound, build_needs_spark_error
 from lakelog.model.config import SETTINGS
-from lakelog.model.hints import cli_hint, heal_hint
+from lakelog.model.hints import cli_hint, lake_repair_hint
 from lakelog.model.names import TableRef
 from lakelog.model.retry import retry_on_conflict
 from lakelog.model.text import choose_hint
@@ -84,7 +84,7 @@ class LakeTable:
             raise NotFound(
                 f"{self.root} is not a lake: there is no table {self.table}."
                 f" Check the root, or create the first topic with {create}."
-                f" If the root has topics, that table was lost: run {heal_hint()}.",
+                f" If the root has topics, that table was lost: run {lake_repair_hint()}.",
                 name="NOT_A_LAKE",
             )
         return stored

@@ -12,7 +12,7 @@ from lakelog.latest.erasure import lost_erasures
 from lakelog.maintenance.maintain import SYSTEM_TABLES
 from lakelog.metadata.progress import read_progress
 from lakelog.metadata.tail import LogEnd, read_log_end
-from lakelog.model.hints import heal_hint
+from lakelog.model.hints import lake_repair_hint
 from lakelog.model.names import TableRef
 from lakelog.model.text import format_count
 from lakelog.model.topic_log import TopicLog
@@ -116,7 +116,7 @@ def require_definition(survey: Survey, topic: str) -> None:
             f"{survey.table}: {survey.summarize()}. Its columns and the list of its files are lost.",
             effect="The table is unchanged.",
             fix="Restore it from a backup. To continue without its rows, delete its directory and run"
-            f" {heal_hint(topic)} again.",
+            f" {lake_repair_hint(topic)} again.",
         )
 
 

@@ -9,7 +9,7 @@ from lakelog.errors import Damaged
 from lakelog.log.tokens import QUARANTINED
 from lakelog.metadata import positions, snapshot_registry
 from lakelog.metadata.log_rows import open_log
-from lakelog.model.hints import heal_hint
+from lakelog.model.hints import lake_repair_hint
 from lakelog.model.names import TableRef
 from lakelog.model.topic_log import TopicLog
 from lakelog.quality import quarantine
@@ -44,7 +44,9 @@ def describe(table: TableRef) -> str:
 def require_none(log: TopicLog, properties: Mapping[str, str]) -> None:
     """Raise `Damaged` if `find_lost_tables` finds any."""
     if lost := find_lost_tables(log, properties):
-        raise Damaged(f"{'; '.join(map(describe, lost.values()))}.", fix=f"Use a backup, or run {heal_hint(log.name)}.")
+        raise Damaged(
+            f"{'; '.join(map(describe, lost.values()))}.", fix=f"Use a backup, or run {lake_repair_hint(log.name)}."
+        )
 
 
 def create_empty(log: TopicLog, name: str) -> None:

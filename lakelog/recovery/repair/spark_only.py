@@ -5,7 +5,7 @@ from __future__ import annotations
 from typing import TYPE_CHECKING
 
 from lakelog.errors import Damaged
-from lakelog.model.hints import heal_hint
+from lakelog.model.hints import lake_repair_hint
 from lakelog.model.names import TableRef
 from lakelog.storage import table_properties, tables
 
@@ -35,5 +35,5 @@ def build_error(table: TableRef, problem: str, topic: str | None, *, loss: str) 
     return Damaged(
         f"{problem}. Only Spark can reach its files, so the readable ones cannot be kept.",
         effect="The table is unchanged.",
-        fix=f"Restore it from a backup, or {remove} and then run {heal_hint(topic)}. That loses {loss}.",
+        fix=f"Restore it from a backup, or {remove} and then run {lake_repair_hint(topic)}. That loses {loss}.",
     )

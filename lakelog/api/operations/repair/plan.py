@@ -6,7 +6,7 @@ from collections.abc import Sequence
 from dataclasses import dataclass, field, replace
 
 from lakelog.errors import NOTHING_WRITTEN, Damaged, InvalidRequest
-from lakelog.model.hints import describe_repair_choice, heal_hint
+from lakelog.model.hints import describe_repair_choice, lake_repair_hint
 from lakelog.model.results import Repaired
 
 
@@ -58,7 +58,9 @@ class RepairPlan:
             raise PreviewEnded
         if unseen and not is_confirmed:
             flags = {"rewind": True} if self.rewind else {}
-            accept = f"To accept that, run {heal_hint(self.topic, confirm=True, **flags)}. Otherwise use a backup."
+            accept = (
+                f"To accept that, run {lake_repair_hint(self.topic, confirm=True, **flags)}. Otherwise use a backup."
+            )
             raise Damaged(
                 f"{self.topic}: {'; '.join(problems)}. A repair would {step}, but {'; '.join(losses)}.",
                 effect=f"So far, {'; '.join(self.done)}." if self.done else "Nothing was changed.",
