@@ -297,6 +297,7 @@ class Adoption(Course):
             self._existing,
             load=lambda: self._load(topic, settings.sources[topic.name]),
             confirm=self._confirm,
+            announce=self.dialog.inform,
             explain=functools.partial(explain_differences, topic, settings.sources[topic.name]),
             volatile=self._list_volatile(settings),
         )

@@ -98,6 +98,7 @@ def switch(
     confirm: Callable[[ComparedWithTable], bool],
     volatile: Collection[str] = (),
     explain: Explain = lambda differences: [],
+    announce: Callable[[str], None] = lambda text: None,
 ) -> Switched:
     """Publish a topic to the table that its trial started from.
 
@@ -106,6 +107,7 @@ def switch(
         load: Appends what is new in the sources.
         confirm: Returns whether to correct the mistakes in a report. It is called only if there are any.
         volatile: The columns that the sources compute from the clock or at random.
+        announce: Tells the user how many rows will be deleted, before the table changes.
 
     Raises:
         Refused: The old job is still writing to the table (SOURCE_CHANGED), or the table rejects the rows.
@@ -119,7 +121,9 @@ def switch(
         _follow_columns(topic, existing)
         publish.require_publishable(_plan_log(topic, table), table)
         load()
-        result = _keep_differences(topic, existing, confirm, volatile, explain)
+        result = _keep_differences(
+            topic, existing, confirm=confirm, volatile=volatile, explain=explain, announce=announce
+        )
         merge.merge_all(topic._context)
         publish_over(_plan_log(topic, table), table, read=existing.version, version=require_audit(topic._context))
     _release_gained_columns(topic)
@@ -202,9 +206,11 @@ def _release_gained_columns(topic: Topic) -> None:
 def _keep_differences(
     topic: Topic,
     existing: ExistingTable,
+    *,
     confirm: Callable[[ComparedWithTable], bool],
     volatile: Collection[str],
     explain: Explain,
+    announce: Callable[[str], None],
 ) -> Switched:
     """Append the table's own columns, and the rows that the switch must not change."""
     context = topic._context
@@ -219,6 +225,9 @@ def _keep_differences(
     deletes = _count_deletes(found)
     compared = report_differences(log, found, [*doubts, *deletes.announce()])
     corrects = bool(compared.mistakes) and confirm(compared)
+    deleted = deletes.if_corrected if corrects else deletes.certain
+    if deleted:
+        announce(" ".join([*doubts, *_Deletes(deleted, deleted).announce()]))
     is_kept = _select_kept(corrects=corrects)
     with tables.translate_errors(log.name):
         counts = [
@@ -246,7 +255,7 @@ def _keep_differences(
         topic.snapshot(note=f"switch to {existing.table}")
     corrected = compared.mistakes if corrects else 0
     notes = [*doubts, *advise_on_stamps(found)]
-    if deleted := deletes.if_corrected if corrects else deletes.certain:
+    if deleted:
         notes.append(
             f"The switch deleted {format_count(deleted, 'row')} that version {existing.version} of the table has."
         )

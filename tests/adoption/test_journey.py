@@ -12,7 +12,9 @@ from tests.sources.kafka.broker import running
 
 pytestmark = [
     pytest.mark.long,
-    pytest.mark.filterwarnings("ignore:.*(counts as a table of events|Reading the keys as text)"),
+    pytest.mark.filterwarnings(
+        "ignore:.*(counts as a table of events|Reading the keys as text|The switch will delete)"
+    ),
 ]
 PRODUCTION = "journey.orders"
 

@@ -4,6 +4,7 @@ import re
 
 import pytest
 
+from lakelog.model.warning import redirect_warnings
 from tests.sources.table.bronze import FEED, list_warnings
 
 pytestmark = [pytest.mark.long, pytest.mark.filterwarnings("ignore::lakelog.LakelogWarning")]
@@ -94,3 +95,13 @@ def test_the_switch_counts_the_rows_that_a_staging_table_would_delete(pipeline):
     assert pipeline.source["removed_rows"] == "ignore"
     pipeline.adopt(correct=True)
     assert pipeline.read_ids() == [1, 2, 3, 4, 5, 6]
+
+
+def test_a_confirmed_switch_counts_its_deletes_before_the_table_changes(pipeline):
+    pipeline.adopt(trial=True, removed_rows="delete")
+    pipeline.sql("DELETE FROM {source} WHERE id <= 2")
+    seen = {}
+    with redirect_warnings(lambda warning: seen.update({str(warning): pipeline.read_ids()})):
+        pipeline.adopt(correct=True, yes=True)
+    assert [ids for text, ids in seen.items() if "will delete 2 rows" in text] == [[1, 2, 3, 4, 5]]
+    assert pipeline.read_ids() == [3, 4, 5]
