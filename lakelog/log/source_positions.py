@@ -48,16 +48,24 @@ class TableVersion(SourcePosition):
         warned: What the source has warned of so far.
         commit: The fingerprint of that version's commit. Releases up to 0.7.0 did not store it.
         table_id: The table's id, if it has changed since the first read. The entry's content is the first id.
+        written: For an overwrite of events, the most rows that it wrote. Its load leaves out those that it repeated.
     """
 
     version: int
     warned: Sequence[str] = ()
     commit: str | None = None
     table_id: str | None = None
+    written: int = 0
 
     def encode(self) -> dict[str, Any]:
         """Return the stored form."""
-        optional = {"label": self.label, "warned": list(self.warned), "commit": self.commit, "id": self.table_id}
+        optional = {
+            "label": self.label,
+            "warned": list(self.warned),
+            "commit": self.commit,
+            "id": self.table_id,
+            "written": self.written,
+        }
         return {"to": self.version, **{name: value for name, value in optional.items() if value}}
 
     def describe(self, name: str) -> str:
@@ -179,6 +187,7 @@ def parse_position(stored: Mapping[str, Any] | None) -> SourcePosition | None:
             warned=tuple(stored.get("warned", ())),
             commit=stored.get("commit"),
             table_id=stored.get("id"),
+            written=stored.get("written", 0),
             label=label,
         )
     if "to" in stored:

@@ -22,6 +22,7 @@ from lakelog.sources.table.changes import (
     select_new_rows,
 )
 from lakelog.sources.table.commits import Commit, Kind
+from lakelog.sources.table.corrections import Correction
 from lakelog.sources.table.guesses import KEPT_KEYS, REWRITTEN_ROWS
 from lakelog.sources.table.position import TablePosition, advise_reload
 from lakelog.sources.table.removals import (
@@ -32,7 +33,7 @@ from lakelog.sources.table.removals import (
     describe_outdated_keys,
     list_signs,
 )
-from lakelog.sources.table.reverted import corrects_reverted_batch, drop_reverted_events
+from lakelog.sources.table.reverted import drop_reverted_events
 from lakelog.sources.table.settings import DELETE, IGNORE, TableSettings
 from lakelog.sources.table.versions import compare_rows, read_feed, read_written
 from lakelog.storage import change_feed, history, tables
@@ -164,13 +165,14 @@ class VersionReader:
         keeps_keys = source.removed_rows == IGNORE
         if keeps_keys and commit.kind is Kind.REMOVAL:
             return self._skip_removal(version)
-        if keeps_keys and corrects_reverted_batch(self.topic, source, commit):
+        correction = Correction(self.topic, source, self.position, commit)
+        if correction.repeats_last_batch():
             rows = self._add_later_columns(read_written(spark, source.ref, version), version)
             return Records(self._drop_erased(rows), [version])
         changes = read_feed(spark, source.ref, version)
         if (changes is None or changes.is_empty) and read_effect(spark, source.ref, commit.row).is_harmless:
             return Records(None, [version])
-        if changes is None and commit.kind is Kind.UNKNOWN:
+        if changes is None and commit.kind is Kind.UNKNOWN and not correction.list_uncorrected():
             compared = compare_rows(spark, source.ref, version)
             if compared.kind is Kind.MAINTENANCE:
                 return Records(None, [version])
@@ -178,7 +180,9 @@ class VersionReader:
                 return self._skip_removal(version)
             if compared.kind is Kind.APPEND:
                 changes = compared.changes
-        return self._reload(commit) if changes is None else self._read_changes(commit, changes)
+        if changes is None:
+            return self._reload(commit, correction)
+        return self._read_changes(commit, correction.exclude_corrected(changes))
 
     def _read_changes(self, commit: Commit, changes: Changes) -> Records:
         version = commit.version
@@ -191,7 +195,7 @@ class VersionReader:
                 return self._skip_removal(version)
         return self._convert(Changes(changes.removed, added), before=version - 1, after=version)
 
-    def _reload(self, commit: Commit) -> Records:
+    def _reload(self, commit: Commit, correction: Correction) -> Records:
         """Compare the whole table with the version before a commit."""
         source = self.source
         version = commit.version
@@ -201,8 +205,9 @@ class VersionReader:
             raise self._build_rewritten_error(version)
         # The newest version of a table of events may lack events that were appended and trimmed in between.
         last = version if source.removed_rows == IGNORE else self.position.versions[-1]
-        added = self._drop_erased(self._read_table(last))
-        return self._convert(Changes(self._read_pinned(version - 1), added), before=version - 1, after=last)
+        added = self._read_table(last)
+        changes = correction.exclude_corrected(Changes(self._read_pinned(version - 1), added))
+        return self._convert(Changes(changes.removed, self._drop_erased(added)), before=version - 1, after=last)
 
     def _convert(self, changes: Changes, *, before: int, after: int) -> Records:
         """Turn the changes between two versions into records, as ``removed_rows`` says."""

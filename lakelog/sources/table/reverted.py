@@ -18,7 +18,7 @@ from lakelog.log.loads import Appends
 from lakelog.metadata.skipped_input import Skipped
 from lakelog.sources.table.appends import read_appends
 from lakelog.sources.table.changes import select_new_rows
-from lakelog.sources.table.commits import Commit, Kind, read_commits
+from lakelog.sources.table.commits import Kind
 from lakelog.sources.table.position import TablePosition, find_position, read_later_commits
 from lakelog.sources.table.restores import find_first_read, list_loaded_versions
 from lakelog.sources.table.settings import IGNORE, TableSettings
@@ -75,19 +75,6 @@ def _can_separate(topic: Topic, source: TableSettings, position: TablePosition) 
     return all(read_feed(spark, source.ref, version) or source.reload_without_feed for version in doubtful)
 
 
-def corrects_reverted_batch(topic: Topic, source: TableSettings, commit: Commit) -> bool:
-    """Return whether a commit repeats a reverted overwrite. The topic then lacks the rows that both have."""
-    if not commit.is_overwrite or commit.is_restore:
-        return False
-    loaded = list_loaded_versions(Appends(topic.log), source)
-    if not loaded or not loaded[-1].is_reverted:
-        return False
-    previous = read_commits(topic.spark, source.ref).get(loaded[-1].version)
-    if previous is None or not previous.is_overwrite or previous.is_restore:
-        return False
-    return previous.get_parameter("predicate") == commit.get_parameter("predicate")
-
-
 def drop_reverted_events(topic: Topic, source: TableSettings, position: TablePosition, rows: DataFrame) -> DataFrame:
     """Subtract the events of the skipped versions from all rows of a table of events.
 
@@ -108,21 +95,33 @@ def _read_reverted_events(topic: Topic, source: TableSettings, position: TablePo
     if any(commit.may_redefine_columns for commit in later):
         raise NotFound(f"{source} has been written again since version {first}.")
 
-    def read_added(versions: Collection[int]) -> DataFrame:
-        with contextlib.ExitStack() as settings:
-            rows = read_appends(topic.spark, source.ref, replace(position, commits=commits), sorted(versions), settings)
-        return align_columns(rows, table) if rows is not None else table.limit(0)
-
-    appends = {version for version in position.skipped if commits[version].kind is Kind.APPEND}
-    parts = [read_added(appends)]
-    for version in set(position.skipped) - appends:
-        parts.append(align_columns(compare_rows(topic.spark, source.ref, version).changes.added, table))
-    reverted = functools.reduce(lambda left, right: left.union(right), parts)
+    position = replace(position, commits=commits)
+    reverted = read_new_events(topic, source, position, position.skipped, table)
 
     # A corrected batch repeats most rows of the bad batch that it replaces.
     removal = min((commit.version for commit in later if commit.may_remove_rows), default=None)
     if removal is None:
         return reverted
     deliveries = {commit.version for commit in later if commit.kind is Kind.APPEND or commit.is_overwrite}
-    repeated = read_added({version for version in deliveries if version >= removal} - set(position.skipped))
+    later_deliveries = {version for version in deliveries if version >= removal} - set(position.skipped)
+    repeated = _read_added_files(topic, source, position, later_deliveries, table)
     return select_new_rows(Changes(removed=repeated, added=reverted))
+
+
+def read_new_events(
+    topic: Topic, source: TableSettings, position: TablePosition, versions: Collection[int], table: DataFrame
+) -> DataFrame:
+    """Return the rows that were new in some of the position's commits, with the columns of ``table``."""
+    appends = {version for version in versions if position.commits[version].kind is Kind.APPEND}
+    parts = [_read_added_files(topic, source, position, appends, table)]
+    for version in set(versions) - appends:
+        parts.append(align_columns(compare_rows(topic.spark, source.ref, version).changes.added, table))
+    return functools.reduce(lambda left, right: left.union(right), parts)
+
+
+def _read_added_files(
+    topic: Topic, source: TableSettings, position: TablePosition, versions: Collection[int], table: DataFrame
+) -> DataFrame:
+    with contextlib.ExitStack() as settings:
+        rows = read_appends(topic.spark, source.ref, position, sorted(versions), settings)
+    return align_columns(rows, table) if rows is not None else table.limit(0)

@@ -12,11 +12,13 @@ from lakelog.ingest.inputs.tabular import SRC, UNORDERED
 from lakelog.ingest.inputs.unordered import assign_blocks
 from lakelog.log.ledger import LedgerEntry, SourceToken
 from lakelog.log.source_positions import TableVersion
+from lakelog.model.config import LONG_MAX
 from lakelog.model.segments import MAX_NAMED_FILES
 from lakelog.model.spark_functions import F
 from lakelog.sources.files.batches import BatchLimit
 from lakelog.sources.files.listing import File
 from lakelog.sources.table.appends import VERSION
+from lakelog.sources.table.commits import Commit
 from lakelog.sources.table.position import NO_VERSION, TablePosition
 from lakelog.sources.table.settings import IGNORE, TableSettings
 
@@ -63,6 +65,7 @@ def build_token(
         warned=sorted(warned),
         commit=position.commits[versions[-1]].fingerprint,
         table_id=None if position.detail["id"] == table_id else position.detail["id"],
+        written=_count_written(source, position.commits[versions[-1]]) if consumed is not None else 0,
         label=label,
     )
     entry = LedgerEntry(singles[0].name, 0, table_id, more=reached.encode())
@@ -73,6 +76,14 @@ def build_token(
         paths=tuple(map(source.name_version, versions)),
         own_tokens=tuple(SourceToken.of(source.identity, [single]).text for single in singles),
     )
+
+
+def _count_written(source: TableSettings, commit: Commit) -> int:
+    """Return `TableVersion.written`. Not every writer states its number of rows."""
+    if source.removed_rows != IGNORE or not commit.is_overwrite or commit.is_restore or not commit.may_remove_rows:
+        return 0
+    written = commit.get_metric("numOutputRows", "numAddedRows")
+    return LONG_MAX if written is None else written
 
 
 def group_versions(spark: SparkSession, position: TablePosition, versions: Sequence[int]) -> Iterator[list[int]]:

@@ -21,8 +21,10 @@ from lakelog.model.loads import Reverted
 from lakelog.model.retry import Attempts
 from lakelog.model.snapshot_id import is_on_epoch_history
 from lakelog.model.text import format_count
+from lakelog.model.warning import warn
 from lakelog.recovery.revert import entries, steps
 from lakelog.recovery.revert.changes import KINDS, Changes, compute_changes
+from lakelog.recovery.revert.overwrites import describe_later_overwrites
 from lakelog.recovery.revert.target import Target, choose, list_revertible
 
 LOGGER = logging.getLogger("lakelog")
@@ -46,6 +48,8 @@ def revert_loads(context: TopicContext, names: Sequence[str], *, dry_run: bool, 
         if not target.ranges and not entries.plan_entries(target, reload=reload):
             return replace(result, epoch=state.end.epoch, dry_run=dry_run, repeated=True)
         changes = compute_changes(log, state, target) if target.ranges else None
+        for text in describe_later_overwrites(target):
+            warn(text, subject=log.name)
         if dry_run:
             samples = changes.collect_samples(log) if changes else []
             return replace(_add_counts(context, result, changes), samples=samples, dry_run=True)
