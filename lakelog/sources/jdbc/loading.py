@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import contextlib
+import copy
 import functools
 import json
 from collections.abc import Mapping, Sequence
@@ -29,9 +30,11 @@ from lakelog.model.text import format_count
 from lakelog.model.topic_log import TopicLog
 from lakelog.model.warning import warn
 from lakelog.sources.jdbc import digests, following
+from lakelog.sources.jdbc.connection import JdbcConnection
 from lakelog.sources.jdbc.dialects import MAX_FETCH_ROWS
 from lakelog.sources.jdbc.reading import ROWS_PER_CONNECTION, Extent, JdbcColumn, JdbcTableReader
 from lakelog.sources.jdbc.settings import JdbcSettings
+from lakelog.sources.jdbc.shared_snapshot import read_in_snapshot
 from lakelog.sources.jdbc.state import ReadState, describe_columns, hash_layout, read_last_state
 from lakelog.sources.native_files import append_few_rows
 from lakelog.sources.protocol import build_batch, build_result
@@ -189,6 +192,18 @@ def plan_read(
 
 def apply_read(topic: Topic, reader: JdbcTableReader, plan: ReadPlan) -> Taken:
     """Read the planned rows, and commit those that differ together with the plan's ledger entry."""
+    if not plan.extent.predicates:
+        return _append_differences(topic, reader, plan)
+
+    def read_through(connection: JdbcConnection) -> Taken:
+        connected = copy.copy(reader)
+        connected.source = replace(reader.source, connection=connection)
+        return _append_differences(topic, connected, plan)
+
+    return read_in_snapshot(topic.spark, reader.source.connection, read_through)
+
+
+def _append_differences(topic: Topic, reader: JdbcTableReader, plan: ReadPlan) -> Taken:
     source = reader.source
     token = plan.state.build_token(source.identity)
     rows = reader.read(plan.extent, _list_targets(topic, reader))

@@ -249,7 +249,7 @@ class JdbcTableReader:
     ) -> Extent:
         """Count the rows that meet a condition, or those from a cursor value on, and plan their read. Runs one query.
 
-        The rows are divided by the first column of ``key``. Each connection sees the table at another moment, so a
+        The rows are divided by the first column of ``key``. Each connection may see the table at another moment, so a
         division by anything that an update can change would miss or repeat rows.
         """
         if self.plain_rows is not None:

@@ -1,6 +1,6 @@
 """Reach what only the JVM of a classic session offers. Each function with a session fails over Spark Connect.
 
-PySpark has no calls for Hadoop's settings, stage metrics, class loaders or the state of its Java process.
+PySpark has no calls for Hadoop's settings, stage metrics, class loaders, JDBC or the state of its Java process.
 
 Affects: PySpark 4.0 to 4.2.
 """
@@ -10,7 +10,7 @@ from __future__ import annotations
 import contextlib
 import logging
 import sys
-from collections.abc import Iterator
+from collections.abc import Iterator, Mapping
 from typing import TYPE_CHECKING, Any
 
 if TYPE_CHECKING:
@@ -25,6 +25,14 @@ def get_jvm(spark: SparkSession) -> Any:
 def read_hadoop_conf(spark: SparkSession) -> Any:
     """Return Hadoop's ``Configuration`` with the session's own settings."""
     return spark._jsparkSession.sessionState().newHadoopConf()
+
+
+def open_jdbc_connection(spark: SparkSession, url: str, options: Mapping[str, str]) -> Any:
+    """Return a ``java.sql.Connection``, opened as Spark's reader would open it with these options."""
+    jvm = get_jvm(spark)
+    sql = jvm.org.apache.spark.sql
+    parsed = sql.execution.datasources.jdbc.JDBCOptions(url, "unused", jvm.PythonUtils.toScalaMap(dict(options)))
+    return sql.jdbc.JdbcDialects.get(url).createConnectionFactory(parsed).apply(-1)
 
 
 def list_active_stages(spark: SparkSession) -> list[Any]:

@@ -169,6 +169,36 @@ def test_parallel_reads_cover_each_row_once(postgres, spark, here, monkeypatch):
         assert len(rows) == len({row[0] for row in rows}) == 99 and {row[1] for row in rows} == {0, 1, 2, 3}
 
 
+@pytest.mark.integration
+@pytest.mark.classic("holds a snapshot through the JVM")
+def test_parallel_reads_share_a_snapshot_or_go_on_without_it(postgres, lake, here, monkeypatch, caplog):
+    from lakelog.sources.configured import parse_source
+    from lakelog.sources.jdbc import loading, reading, shared_snapshot
+
+    def export_and_move_a_key(*arguments):
+        snapshot = export(*arguments)
+        postgres.execute("UPDATE t SET id = 100 WHERE id = 1")
+        return snapshot
+
+    def load():
+        loading.load_table(topic, source)
+        return sorted(row["id"] for row in topic.latest(fresh=True).collect())
+
+    export = shared_snapshot._export_snapshot
+    monkeypatch.setattr(reading, "ROWS_PER_CONNECTION", 10)
+    postgres.execute("CREATE TABLE t (id int PRIMARY KEY, n int); INSERT INTO t SELECT generate_series(1, 40), 0")
+    settings = {"jdbc": postgres.url, "table": "t", "user": "reader", "password": "env:DB_PASSWORD"}
+    source = parse_source(settings, "s", ".")
+    topic = lake.create_topic("t", key="id INT", value="n INT")
+    monkeypatch.setattr(shared_snapshot, "_export_snapshot", export_and_move_a_key)
+    assert load() == list(range(1, 41))
+
+    # Behind a load balancer, the snapshot is another server's.
+    monkeypatch.setattr(shared_snapshot, "_export_snapshot", lambda *arguments: "00000099-00000099-1")
+    assert load() == [*range(2, 41), 100]
+    assert "repeated without it" in caplog.text
+
+
 @pytest.mark.classic("creates the database through the JVM")
 def test_another_database_through_a_named_driver(spark, cli, here):
     url, driver = f"jdbc:derby:{here}/derby", "org.apache.derby.iapi.jdbc.AutoloadedDriver"
