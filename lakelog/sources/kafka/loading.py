@@ -42,7 +42,7 @@ from lakelog.sources.kafka.new_columns import describe_new_columns
 from lakelog.sources.kafka.offsets import OffsetBatch
 from lakelog.sources.kafka.reader import Connection
 from lakelog.sources.kafka.resync import Resynced, resync
-from lakelog.sources.kafka.reverted import drop_skipped
+from lakelog.sources.kafka.reverted import drop_skipped, select_present
 from lakelog.sources.kafka.settings import KafkaSettings
 from lakelog.sources.protocol import ProgressCallback, build_batch, build_result, ignore_progress
 from lakelog.storage import tables
@@ -331,7 +331,9 @@ def _append_step(
     try:
         with kafka.translate_errors(position.connection):
             frame = kafka.read_messages(topic.spark, position.connection, span)
-            frame = drop_skipped(frame, read_skipped(topic._context.properties, source.identity))
+            skipped = read_skipped(topic._context.properties, source.identity)
+            present = select_present(topic, position.connection, skipped, at=known, ends=position.ends)
+            frame = drop_skipped(frame, present)
             records = KafkaRecords(frame, position.decoding, mirrored=mirrored, single_partition=len(span) == 1)
             result = try_append(topic, source.deliver(records), token, position.epoch, **source.mapping.arguments())
     except ExpectedOffsetMismatch:

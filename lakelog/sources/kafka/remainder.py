@@ -15,7 +15,7 @@ from lakelog.model.spark_functions import F
 from lakelog.sources.kafka import reader
 from lakelog.sources.kafka.loading import was_recreated
 from lakelog.sources.kafka.resync import decode_messages
-from lakelog.sources.kafka.reverted import drop_skipped, list_reverted_ranges
+from lakelog.sources.kafka.reverted import drop_skipped, list_reverted_ranges, select_present
 from lakelog.sources.kafka.settings import KafkaSettings
 from lakelog.sources.kafka.watch import find_client
 from lakelog.sources.remainder import Remainder
@@ -39,7 +39,8 @@ def read_remaining_records(topic: Topic, source: KafkaSettings, skipped: Skipped
     ends = reader.fetch_end_offsets(topic.spark, connection)
     spans = {(source.topic, index): (reader.EARLIEST, end) for index, end in ends.items()}
     with reader.translate_errors(connection), translate_mapping_errors(source.mapping):
-        messages = drop_skipped(reader.read_remaining(topic.spark, connection, spans), skipped)
+        present = select_present(topic, connection, skipped, at={}, ends=ends)
+        messages = drop_skipped(reader.read_remaining(topic.spark, connection, spans), present)
         for index, offset in source.starting_offsets.items():
             messages = messages.filter((F.col("partition") != index) | (F.col("offset") >= offset))
         return decode_messages(topic, messages, decoding, source)
