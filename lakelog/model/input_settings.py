@@ -43,6 +43,7 @@ FILE_HAZARDS = (REORDERED_FILES, LATE_FILE, COPIED_FILE, UNSYNCED_DUMP, EMPTY_DU
 
 # Hazards of the changes to a key.
 MISSED_DELETE = "missed_delete"
+DROPPED_DELETES = "dropped_deletes"
 REVIVED_KEY = "revived_key"
 TIED_DELETE = "tied_delete"
 UNORDERED_ROWS = "unordered_rows"
@@ -54,6 +55,7 @@ RESTARTED_POSITIONS = "restarted_positions"
 INHERITED_VALUES = "inherited_values"
 KEY_HAZARDS = (
     MISSED_DELETE,
+    DROPPED_DELETES,
     REVIVED_KEY,
     TIED_DELETE,
     UNORDERED_ROWS,

@@ -15,6 +15,7 @@ from lakelog.ingest.limits import MAX_RECORD_BYTES, check_schema
 from lakelog.ingest.options import ValueFormats
 from lakelog.ingest.request import RecordSource
 from lakelog.ingest.transforms import calls, positions
+from lakelog.ingest.transforms.delete_markers import describe_dropped_deletes, sum_with_markers
 from lakelog.ingest.transforms.failures import translate_evaluation_errors
 from lakelog.ingest.transforms.typed_rows import TypedRows, read_typed_rows
 from lakelog.model import limits
@@ -47,7 +48,7 @@ class TransformedInput(TabularInput):
 
 class _Result(NamedTuple):
     rows: DataFrame
-    size: int
+    counts: Mapping[str, int]
 
 
 def open_records(
@@ -78,7 +79,7 @@ def open_records(
     with tables.translate_errors("the input"), tables.translate_input_errors():
         typed = read_typed_rows(spark, records, options, key, limit)
     application = _Application(records, typed, key)
-    result = application.compute()
+    result = application.compute(options.mapping.delete_when)
     origin = typed.table.origin
     rows = result.rows
     if origin.offsets:
@@ -100,7 +101,8 @@ def open_records(
         numbered=not origin.offsets,
         formats=ValueFormats(),
         is_unordered=not origin.offsets,
-        dropped_rows=max(sum(typed.sizes.values()) - result.size, 0),
+        dropped_rows=max(sum(typed.sizes.values()) - result.counts["size"], 0),
+        hazards=(*origin.hazards, *describe_dropped_deletes(records.transform, result.counts)),
     )
     table = TransformedInput(
         request,
@@ -136,7 +138,7 @@ class _Application:
         rows = self._rows if self._is_single else self._rows.filter(F.col(SRC) == F.lit(self._first))
         return calls.call_once(self._transform, rows.drop(SRC), self._first)
 
-    def compute(self) -> _Result:
+    def compute(self, delete_when: str | None) -> _Result:
         """Compute the result now, so that every later step sees the same rows, and a failure is the function's."""
         spark = self._rows.sparkSession
         with session_conf.run_foreign_query(spark):
@@ -150,14 +152,18 @@ class _Application:
                 rows = frames.checkpoint_lazily(rows)
             checks = positions.build_checks(rows, self._key) if self._has_messages else {}
             with plan_once(spark):
-                counts = frames.sum_columns(rows, size=F.lit(1), **checks)
+                # A dump deletes the keys that it lacks anyway, and a sample leaves deliveries out.
+                if self._deliveries.is_dump or self._deliveries.max_rows is not None:
+                    counts = frames.sum_columns(rows, size=F.lit(1), **checks)
+                else:
+                    counts = sum_with_markers(self._rows, rows, delete_when, {"size": F.lit(1), **checks})
             frames.seal_checkpoint(rows)
         if self._has_messages:
             if self._deliveries.max_rows is None or counts["unplaced"]:
                 # A sample is taken before the topic's key is chosen.
                 positions.require_intact(self._transform, self._key, counts)
-            return _Result(rows, counts["size"])
-        return _Result(rows.withColumn(LINE, F.lit(0).cast("bigint")), counts["size"])
+            return _Result(rows, counts)
+        return _Result(rows.withColumn(LINE, F.lit(0).cast("bigint")), counts)
 
     def _call(self) -> DataFrame:
         if not self._is_single:

@@ -11,6 +11,7 @@ from lakelog.ingest.inputs.tabular import CORRUPT, LINE, SRC
 from lakelog.ingest.sharing import MustSplit
 from lakelog.ingest.transforms.applying import open_records
 from lakelog.ingest.transforms.plan_warnings import list_plan_warnings
+from lakelog.model.mapping import RowMapping
 from lakelog.model.records import Types, build_schema
 from lakelog.model.spark_functions import F
 from lakelog.model.transform import Deliveries, Transform
@@ -121,3 +122,13 @@ def test_warnings_are_about_the_input_and_not_a_lookup(spark, function, expected
     result = apply(spark, build_deliveries(spark, 1), function, max_rows=10)
     warnings = list_plan_warnings(Transform("silver:clean"), explain_frame(result.call_again()))
     assert re.findall("deduplicates|window|input_file_name", " ".join(warnings)) == expected
+
+
+@pytest.mark.parametrize(("condition", "hazards"), [("op = 'x'", 1), ("op = '1'", 0), ("int(op) = 1", 0), ("new", 0)])
+def test_dropped_deletes_are_counted_if_the_condition_fits_the_input(spark, tmp_path, condition, hazards):
+    write(tmp_path / "a.csv", "id,op\n1,x\n2,1\n")
+    transform = Transform(lambda df: df.filter("id = 2").withColumn("new", F.lit(False)))
+    options = FileOptions(mapping=RowMapping(delete_when=condition))
+    types = Types(build_schema(id="long"), build_schema(qty="long"))
+    result = open_records(spark, Deliveries([tmp_path / "a.csv"], transform), options, types)
+    assert (result.rows.count(), len(result.origin.hazards)) == (1, hazards)

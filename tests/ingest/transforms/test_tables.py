@@ -107,3 +107,17 @@ def test_notebook_function_over_spark_connect_in_a_catalog(spark):
         insert(client, bronze, "(3, 0, 10, 1, 'I')")
         with pytest.raises(InvalidRequest, match=r"events@v4 at .*test_tables.py, line \d+: ZeroDivisionError"):
             orders.run()
+
+
+def test_a_join_that_drops_a_delete_warns_and_the_advice_works(spark, lake, bronze, tmp_path):
+    how = "inner"
+    orders = Orders(lake, tmp_path / "bronze", lambda df: join_towns(df, how), order_by="rev", delete_when="op = 'D'")
+    insert(spark, bronze, "(1, NULL, NULL, 2, 'D'), (3, 3, 10, 2, 'D')")
+    orders.run()
+    assert "dropped 1 delete," in orders.warnings
+
+    how = "left"
+    insert(spark, bronze, "(1, NULL, NULL, 2, 'D')")
+    orders.run()
+    assert not orders.warnings
+    assert orders.read("id") == [(2,)]

@@ -1,0 +1,58 @@
+"""Notice that a transform drops rows which mark deletes, as an inner join does with a row that has only its key."""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Mapping
+from typing import TYPE_CHECKING
+
+from lakelog.model.hazards import Caution
+from lakelog.model.input_settings import ALLOWED_HAZARDS, DROPPED_DELETES
+from lakelog.model.mapping import find_references
+from lakelog.model.spark_functions import F
+from lakelog.model.text import format_count
+from lakelog.model.transform import Transform
+from lakelog.storage import frames
+
+if TYPE_CHECKING:
+    from pyspark.sql import Column, DataFrame
+
+
+def sum_with_markers(
+    given: DataFrame, result: DataFrame, delete_when: str | None, columns: Mapping[str, Column]
+) -> dict[str, int]:
+    """Sum some columns of a function's result, and in the same job count its `DROPPED_DELETES`, if that is possible."""
+    conditions = [text for text in ("_tombstone", delete_when) if text and _applies_to_both(text, given, result)]
+    if conditions:
+        try:
+            marker = F.coalesce(*(F.when(F.expr(text).cast("boolean"), 1) for text in conditions))
+            returned = result.select(*(columns[name].alias(name) for name in columns), (-marker).alias(DROPPED_DELETES))
+            both = returned.unionByName(given.select(marker.alias(DROPPED_DELETES)), allowMissingColumns=True)
+            return frames.sum_columns(both, **{name: F.col(name) for name in (*columns, DROPPED_DELETES)})
+        except Exception as error:
+            # The condition is written for the result, and may fail on the input. A fault of the function recurs below.
+            if not re.search("SQLSTATE: (22|42|P0001)", str(error)):
+                raise
+    return frames.sum_columns(result, **columns)
+
+
+def _applies_to_both(condition: str, given: DataFrame, result: DataFrame) -> bool:
+    """Return whether the input already has the columns that a condition reads, with the same types."""
+    names = {path[0].lower() for path in find_references(condition)}
+    before, after = (
+        {(name.lower(), kind) for name, kind in rows.dtypes if name.lower() in names} for rows in (given, result)
+    )
+    return bool(after) and after <= before
+
+
+def describe_dropped_deletes(transform: Transform, counts: Mapping[str, int]) -> list[Caution]:
+    """Return the hazard for the result of `sum_with_markers`, if the function has dropped any delete."""
+    count = counts.get(DROPPED_DELETES, 0)
+    if count <= 0:
+        return []
+    text = (
+        f"The transform {transform} dropped {format_count(count, 'delete')}, so deleted keys may stay live. A delete"
+        " often has only its key: keep it with a left join, and send it again. If the function drops deletes on"
+        f" purpose, add {DROPPED_DELETES} to {ALLOWED_HAZARDS}."
+    )
+    return [Caution(text, kind=DROPPED_DELETES)]
