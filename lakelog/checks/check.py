@@ -83,6 +83,7 @@ class Check:
         on_commit: Sees the log end just before the commit, and raises LOG_MOVED to start the append again. It also
             runs if the check did not apply, because that may have changed.
         natively: Without Spark, checks records in memory, and returns warnings. If None, the check needs Spark.
+        new_properties: Returns the properties that the log needs before the native writer commits these records.
         needs_spark: Returns why an attempt needs Spark for this check, as a clause about the topic, or None.
         pins_log: The records that it returns are right only at the attempt's log end, so they commit only there.
         precedes_new_columns: It also runs when the records are validated before the topic gets new columns, because
@@ -95,6 +96,7 @@ class Check:
     on_batch: Callable[[Attempt, Batch], Mapping[str, int]] = lambda attempt, batch: {}
     on_commit: Callable[[Attempt, LogEnd], None] = lambda attempt, current: None
     natively: Callable[[Attempt, Sequence[Record]], Mapping[str, int]] | None = None
+    new_properties: Callable[[Attempt, Sequence[Record]], Mapping[str, str]] = lambda attempt, records: {}
     needs_spark: Callable[[Attempt], str | None] = lambda attempt: None
     pins_log: bool = False
     precedes_new_columns: bool = False
@@ -160,6 +162,13 @@ class Checklist:
             if check.natively is not None:
                 warnings |= check.natively(attempt, records)
         return warnings
+
+    def find_new_properties(self, attempt: Attempt, records: Sequence[Record]) -> dict[str, str]:
+        """Return the properties that records in memory need, so that later appends are checked against them."""
+        properties: dict[str, str] = {}
+        for check in self._select(attempt):
+            properties |= check.new_properties(attempt, records)
+        return properties
 
     def _select(self, attempt: Attempt) -> Iterator[Check]:
         return (check for check in self.checks if check.applies(attempt))

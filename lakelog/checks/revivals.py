@@ -31,7 +31,7 @@ from lakelog.metadata.tail import LogEnd
 from lakelog.model.hazards import Hazard, allow_hint, apply_policy, is_reported
 from lakelog.model.hints import configure_hint
 from lakelog.model.input_settings import REVIVED_KEY, SKIP_OLDER
-from lakelog.model.ordering import build_barrier_sql
+from lakelog.model.ordering import OrderingRule, build_barrier_sql
 from lakelog.model.spark_functions import F
 from lakelog.model.text import format_count
 from lakelog.model.topic_log import TopicLog
@@ -39,6 +39,8 @@ from lakelog.storage import frames, table_properties, tables
 
 if TYPE_CHECKING:
     from pyspark.sql import Column, DataFrame
+
+    from lakelog.ingest.values.native_records import Record
 
 HAS_BARRIERS = f"{table_properties.PREFIX}topic.barriers"
 KEY = ["partition", "key"]
@@ -55,6 +57,15 @@ def is_wanted(log: TopicLog) -> bool:
     config = log.config
     is_asked_for = config.flag(SKIP_OLDER) or is_reported(config, REVIVED_KEY)
     return log.rule.barriers and not config.text("replica.of") and is_asked_for
+
+
+def is_barrier(rule: OrderingRule, record: Record) -> bool:
+    """Return whether a record in memory is a delete without a version, under a rule with barriers."""
+    if not record.tombstone:
+        return False
+    if rule.strategy == "header":
+        return {header["key"]: header["value"] for header in record.headers or () if header}.get(rule.header) is None
+    return not record.value or all(record.value[name] is None for name in rule.columns)
 
 
 def prepare_removal(log: TopicLog, end: LogEnd, below: Mapping[int, int]) -> None:

@@ -22,7 +22,7 @@ from lakelog.log import bronze
 from lakelog.log.append import Gate, append_under_lock
 from lakelog.log.append_conditions import require_same_settings
 from lakelog.log.tokens import ChunkToken, TokenAlreadyCommitted, compute_expiry_cutoff, read_chunk_tokens
-from lakelog.metadata.tail import read_log_end
+from lakelog.metadata.tail import LogEnd, read_log_end
 from lakelog.model.arguments import is_text, validate_int
 from lakelog.model.expected_offsets import ExpectedEnd
 from lakelog.model.results import Loaded
@@ -53,6 +53,7 @@ def load(
     problems: int = 20,
     gate: Gate | None = None,
     check_batch: Callable[[Batch], Mapping[str, int]] = lambda batch: {},
+    require_current: Callable[[LogEnd], None] | None = None,
 ) -> Loaded:
     """Write a request in chunks, skipping records that an earlier run committed.
 
@@ -63,6 +64,7 @@ def load(
         problems: Maximum number of invalid records to list in an error.
         gate: A quality gate, which accepts or rejects the entire request.
         check_batch: Returns further warnings for the staged request, or rejects it.
+        require_current: Stops the load before a chunk if its checks are outdated. See `AppendConditions`.
 
     Raises:
         Refused: The load's tokens expired (LOAD_EXPIRED) or belong to a different input (LOAD_DIFFERS), or the files
@@ -128,7 +130,9 @@ def load(
         expected = {
             index: ExpectedEnd(index, spans[index][1], spans[index][1]) for index in part.shares if index in spans
         }
-        conditions = bronze.AppendConditions(expectations=expected, token=ChunkToken.of(load_id, done))
+        conditions = bronze.AppendConditions(
+            expectations=expected, token=ChunkToken.of(load_id, done), require_current=require_current
+        )
         try:
             # Unless the log end was tracked through commit files, a settings change could have gone unnoticed.
             if end is None or end.file is None:

@@ -4,7 +4,9 @@ from pathlib import Path
 
 import pytest
 
+from lakelog import Conflict
 from lakelog.checks.skipped_rows import STALE_ROWS
+from lakelog.model.results.erasure import BROUGHT_BACK
 from tests.printed import run_printed
 
 pytestmark = pytest.mark.long
@@ -57,3 +59,14 @@ def test_bulk_load_resumes_with_a_condition_kept_values_and_a_new_column(lake, s
         (2, "old", 1.0, None),
         (3, "c", 5.5, "Graz"),
     ]
+
+
+@pytest.mark.filterwarnings("ignore::lakelog.LakelogWarning")
+def test_erasure_stops_a_bulk_load_before_its_next_chunk(lake, write_file):
+    topic = lake.create_topic("t", key="id INT", value="name STRING")
+    topic.append([{"id": 3, "name": "c"}])
+    path = write_file("1.csv", "id,name", "1,a", "2,b", "3,c")
+    with pytest.raises(Conflict, match="keys were erased.* 2 of 3 records"):
+        topic.load(path, identity=path, chunk=2, tell=lambda done, total: lake.topic("t").erase({"id": 3}))
+    assert sorted(row["id"] for row in topic.latest(fresh=True).collect()) == [1, 2]
+    assert topic.load(path, identity=path, chunk=2).warnings == {BROUGHT_BACK: 1}

@@ -82,6 +82,24 @@ def test_backlog_warns_and_a_direct_delete_counts(lake: Lake, tmp_path):
         load(strict, tmp_path / "other")
 
 
+@pytest.mark.long
+def test_a_delete_without_spark_turns_the_check_on(lake: Lake, spark, tmp_path, clock):
+    value = "rev INT COMMENT 'Revision', seen TIMESTAMP_NTZ, tags MAP<STRING, ARRAY<DECIMAL(9,2)>>"
+    config = {"input.hazards": "fail_except_missing"}
+    topic = lake.create_topic("orders", key="id INT", value=value, order_by="rev", config=config)
+    schema = spark.table(topic.bronze.sql()).schema
+    native = Lake(lake.root, clock=clock).topic("orders")
+    native.append([{"id": 1, "rev": 5}, {"id": 2, "rev": 5}])
+    first, second = (native.append([{"key": {"id": key}, "tombstone": True}]) for key in (1, 3))
+    assert second.version == first.version + 1
+    assert spark.table(topic.bronze.sql()).schema == schema
+    deliver(tmp_path / "in", (1, 4))
+    with pytest.raises(InvalidRequest, match="brings back 1 deleted key"):
+        load(topic, tmp_path / "in")
+    topic.merge()
+    assert read_keys(topic) == [2]
+
+
 def compact(topic, clock):
     clock.tick(2 * 86_400_000)
     topic.roll()

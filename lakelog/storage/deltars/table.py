@@ -104,6 +104,21 @@ class Table:
         """The table's schema in Spark's JSON format."""
         return str(self._opened.schema().to_json())
 
+    @property
+    def metadata_action(self) -> dict[str, Any]:
+        """The table's ``metaData``, as a commit file has it."""
+        metadata = self._opened.metadata()
+        return {
+            "id": self.id,
+            "name": metadata.name,
+            "description": metadata.description,
+            "format": {"provider": "parquet", "options": {}},
+            "schemaString": self.schema_json,
+            "partitionColumns": self.partition_columns,
+            "configuration": self.properties,
+            "createdTime": metadata.created_time,
+        }
+
     @cached_property
     def schema(self) -> DeltaType:
         """The table's schema."""

@@ -132,6 +132,27 @@ def commit_files(
     }
     actions = [{"commitInfo": info}, *({"add": add} for add in adds)]
     actions += [{"remove": {"path": path, "deletionTimestamp": now, "dataChange": True}} for path in removed]
+    return _commit_actions(ref, version, contents, actions)
+
+
+def commit_properties(table: Table, version: int, properties: Mapping[str, str]) -> bool:
+    """Set some of lakelog's own properties, like `commit_files`. Only appends may have followed ``table``'s version."""
+    info = {
+        "timestamp": time.time_ns() // 1_000_000,
+        "operation": "SET TBLPROPERTIES",
+        "operationParameters": {"properties": _to_json(properties)},
+        "readVersion": version - 1,
+        "operationMetrics": {},
+        "engineInfo": "lakelog",
+        "txnId": str(uuid.uuid4()),
+    }
+    metadata = {**table.metadata_action, "configuration": {**table.properties, **properties}}
+    return _commit_actions(table.ref, version, {}, [{"commitInfo": info}, {"metaData": metadata}])
+
+
+def _commit_actions(
+    ref: TableRef, version: int, contents: Mapping[str, bytes], actions: Sequence[Mapping[str, Any]]
+) -> bool:
     commit = "".join(_to_json(action) + "\n" for action in actions).encode()
     if is_object_store(ref.path or ""):
         return upload_commit(ref, version, contents, commit)

@@ -60,7 +60,7 @@ def load_files(
         opened = opener()
         with translate_mapping_errors(mapping), advise_on_renames(context.log, opened, mapping):
             mapped = map_input(context, opened, given, options, BULK_CHECKS, current, now, fit=True)
-            request = BULK_CHECKS.check_records(mapped.attempt, mapped.request).request
+            request, checked_options = BULK_CHECKS.check_records(mapped.attempt, mapped.request)
             context.cached_end = None
             loaded = bulk.load(
                 context.log,
@@ -73,6 +73,7 @@ def load_files(
                 problems=problems,
                 gate=gate,
                 check_batch=functools.partial(BULK_CHECKS.check_batch, mapped.attempt),
+                require_current=checked_options.require_current,
             )
         return replace(loaded, warnings={**request.warnings, **loaded.warnings})
 

@@ -258,9 +258,20 @@ def _flag_revivals(attempt: Attempt, batch: Batch) -> dict[str, int]:
     return warnings
 
 
+def _mark_barriers(attempt: Attempt, records: Sequence[Record]) -> dict[str, str]:
+    if revivals.HAS_BARRIERS in attempt.properties or not revivals.is_wanted(attempt.log):
+        return {}
+    has_barriers = any(revivals.is_barrier(attempt.log.rule, record) for record in records)
+    return {revivals.HAS_BARRIERS: "true"} if has_barriers else {}
+
+
 # Reports those records if the topic does not leave them out.
 REVIVED_KEYS = Check(
-    name="revived_keys", applies=_guards_deleted_keys, on_batch=_flag_revivals, natively=_leave_barriers_to_spark
+    name="revived_keys",
+    applies=_guards_deleted_keys,
+    on_batch=_flag_revivals,
+    natively=_leave_barriers_to_spark,
+    new_properties=_mark_barriers,
 )
 
 

@@ -38,7 +38,7 @@ from lakelog.quality.suite_loader import load_gate_suite
 from lakelog.storage import commit_file, table_properties
 from lakelog.storage.deltars.stores import explain_uncoordinated
 from lakelog.storage.deltars.table import Table
-from lakelog.storage.deltars.writing import find_unsupported_feature
+from lakelog.storage.deltars.writing import commit_properties, find_unsupported_feature
 from lakelog.storage.lock import get_lock_path, is_locked, table_lock
 from lakelog.storage.reader import select_if_exists
 
@@ -132,6 +132,10 @@ class NativeWriter:
                 batch = replace(batch, warnings=batch.warnings | CHECKS.check_natively(attempt, batch.rows))
                 if options.is_shared and batch.warnings:
                     _refuse_hazards(log)
+                if properties := CHECKS.find_new_properties(attempt, batch.rows):
+                    # The next attempt sees whether this commit or another writer's has taken the version.
+                    commit_properties(view.table, view.end.version + 1, properties)
+                    continue
                 if files:
                     batch = _add_files(batch, files)
                 if result := _commit(view, batch, options, attempts.retries, now):
