@@ -1,5 +1,6 @@
 """Reverted table versions and Kafka loads stay out of a topic's replacement, until the user asks for them."""
 
+import json
 import re
 
 import pytest
@@ -7,6 +8,7 @@ import pytest
 from tests.properties.incidents.feeds import DeltaEvents, DeltaRows, KafkaTopic
 from tests.properties.incidents.model import ORDERED, Change
 from tests.properties.incidents.operators import Terminal
+from tests.sources.kafka import topics
 from tests.sources.kafka.broker import running
 
 pytestmark = pytest.mark.filterwarnings("ignore::lakelog.LakelogWarning")
@@ -66,3 +68,11 @@ def test_reverted_messages_stay_out(operator, tmp_path):
         revert_bad_load(operator, feed)
         operator.init(feed.location, ORDERED, replace=True)
         assert run(operator) == {1: 10, 2: 21}
+
+        # In a recreated Kafka topic, the reverted offsets have other messages.
+        operator.init(feed.location, ORDERED, replace=True)
+        topics.delete(broker, "orders")
+        topics.create(broker, "orders")
+        values = [json.dumps(Change(key, 7, 4, "U")._asdict()).encode() for key in range(1, 6)]
+        topics.produce(broker, "orders", [topics.Message(0, None, value, ms=1_700_000_060_000) for value in values])
+        assert run(operator) == dict.fromkeys(range(1, 6), 7)

@@ -7,6 +7,7 @@ from lakelog.log.cdc import SPARED_KEYS
 from lakelog.model.text import command_line_hints
 from tests.ingest.debezium.streams import append, create_vans, postgresql, read_rows, van
 from tests.printed import run_printed
+from tests.quality.folders import rows, write
 
 pytestmark = pytest.mark.long
 QUARANTINE = {"quality.on.failure": "quarantine"}
@@ -26,6 +27,17 @@ def test_snapshot_spares_the_keys_of_quarantined_rows(lake, tmp_path, cli, monke
     run_printed(cli, str(stopped.value))
     assert SPARED_KEYS in append(topic, tmp_path, *rest, options=options)
     assert read_rows(topic) == [(1, 1), (2, 2), (3, 1)]
+
+
+def test_snapshot_spares_the_keys_of_rows_that_fail_a_quality_rule(lake, tmp_path):
+    def read(key, mark):
+        return postgresql("r", van(key, "bad"), 9000, snapshot=mark, second=60)
+
+    suites = write(tmp_path / "suites", "vans", append=[rows("named", "_tombstone OR name != 'bad'")])
+    topic = create_vans(lake, **QUARANTINE, **{"quality.suites": suites})
+    append(topic, tmp_path, *(postgresql("c", van(key, "old"), key * 100) for key in (1, 2, 3)), read(1, "true"))
+    append(topic, tmp_path, read(2, "last"), options={"snapshot.missing.keys": "delete"})
+    assert read_rows(topic) == [(1, "old"), (2, "old")]
 
 
 def test_truncate_is_never_quarantined_and_outlasts_cleaning(lake, tmp_path, clock):

@@ -12,6 +12,7 @@ from lakelog.sources.table.lineage import is_same_table
 from lakelog.sources.table.position import read_last_entry
 from tests.job.catalogs import create_schema
 from tests.platforms.connect_server import connect_to
+from tests.sources.table.bronze import FEED
 from tests.sources.table.writers import ForeignTable, create_topic, load
 
 pytestmark = [pytest.mark.long, pytest.mark.filterwarnings("ignore::lakelog.LakelogWarning")]
@@ -34,6 +35,20 @@ def test_nightly_replacement_in_a_catalog_over_spark_connect(spark):
         assert load(topic, source) == {2: 21, 3: 30}
         replace_table(client, source, "(2, 22), (3, 30)")
         assert load(topic, source) == {2: 22, 3: 30}
+
+
+def test_nightly_replacement_with_a_feed_gains_a_column(lake, spark, tmp_path):
+    def rebuild(rows):
+        spark.sql(f"CREATE OR REPLACE TABLE delta.`{tmp_path}/raw` USING delta TBLPROPERTIES ({FEED}) AS VALUES {rows}")
+
+    rebuild("(1, 10), (2, 20) AS t(id, qty)")
+    config = lake.init("t", tmp_path / "raw", key_columns="id", order_by="none")
+    lake.run(config)
+    rebuild("(2, 21), (3, 30) AS t(id, qty)")
+    rebuild("(2, 21, 'a'), (4, 40, 'b') AS t(id, qty, note)")
+    lake.run(config)
+    published = spark.table(f"delta.`{lake.root}/t/published`")
+    assert sorted(published.select("id", "qty", "note").collect()) == [(2, 21, "a"), (4, 40, "b")]
 
 
 def test_erased_key_stays_out_when_versions_are_read_again_under_a_new_id(lake, tmp_path):
