@@ -85,6 +85,7 @@ def main() -> None:
     peer = parser.add_argument_group("autocdc (not part of all; needs Spark 4.2; also takes --rows)")
     peer.add_argument("--changes", type=int, default=10_000, help="changes in each file (default 10000)")
     peer.add_argument("--large", action="store_true", help="500,000 changes into 10 million keys, with an 8 GB heap")
+    peer.add_argument("--deletion-vectors", action="store_true", help="in the table that readers query, on every side")
     peer.add_argument("--sides", default=",".join(autocdc.SIDES), help="default %(default)s")
     paths = parser.add_argument_group("shortcuts (not part of all)")
     paths.add_argument("--workloads", default=",".join(shortcuts.WORKLOADS), help="default %(default)s")
@@ -146,7 +147,9 @@ def main() -> None:
     if options.what == "autocdc":
         case = autocdc.LARGE if options.large else autocdc.Case(options.rows, options.changes)
         with ProcessPoolExecutor(1, multiprocessing.get_context("spawn")) as pool:
-            pool.submit(autocdc.main, case, options.sides.split(","), options.repeats or 5).result()
+            pool.submit(
+                autocdc.main, case, options.sides.split(","), options.repeats or 5, has_vectors=options.deletion_vectors
+            ).result()
     if options.what == "shortcuts":
         shortcuts.main(options.workloads.split(","), options.repeats or 3)
     if options.what == "scale":

@@ -78,7 +78,7 @@ def show_medians(title: str, costs: Sequence[Mapping[str, Cost]], differences: M
     show(title, lines)
 
 
-def main(case: Case, names: Sequence[str], repeats: int) -> None:
+def main(case: Case, names: Sequence[str], repeats: int, *, has_vectors: bool = False) -> None:
     """Measure AUTO CDC and the named sides. Call it in a process of its own, which can then not import delta-rs."""
     sys.modules.update(dict.fromkeys(NATIVE_PACKAGES))
     with tempfile.TemporaryDirectory(prefix="lakelog-bench-") as temporary:
@@ -86,7 +86,10 @@ def main(case: Case, names: Sequence[str], repeats: int) -> None:
         spark = start_session(folder, case.settings)
 
         def create_sides(prefix: str) -> dict[str, Side]:
-            return {name: SIDES[name](spark, f"{prefix}_{name}") for name in dict.fromkeys([PEER, *names])}
+            return {
+                name: SIDES[name](spark, f"{prefix}_{name}", has_vectors=has_vectors)
+                for name in dict.fromkeys([PEER, *names])
+            }
 
         take_turns(create_sides("warm"), WARM_UP, repeats=1, inbox=folder / "warm")
         sides = create_sides("measured")

@@ -12,6 +12,7 @@ import pyspark
 
 from benchmarks.script import start_stock_session
 from lakelog import Lake, Topic
+from lakelog.storage.catalog import DELETION_VECTORS
 from lakelog.storage.operation_conf import SHUFFLE_PARTITIONS, SNAPSHOT_PARTITIONS
 from lakelog.storage.versions import parse_series
 
@@ -60,17 +61,23 @@ def keep_newest(changes):
 
 
 class Side(ABC):
-    """A way to keep the current rows in ``table``."""
+    """A way to keep the current rows in ``table``, which has deletion vectors if ``has_vectors`` is true."""
 
-    def __init__(self, spark, schema: str) -> None:
+    def __init__(self, spark, schema: str, *, has_vectors: bool = False) -> None:
         self.spark = spark
         self.schema = schema
+        self.has_vectors = has_vectors
         self.table = f"{schema}.orders"
         spark.sql(f"CREATE SCHEMA {schema}")
 
     @abstractmethod
     def apply(self, file: Path) -> None:
         """Apply the newest file of a directory. The first call creates the tables."""
+
+    def create_table(self, rows) -> None:
+        """Create ``table`` with its first rows."""
+        writer = rows.writeTo(self.table).using("delta")
+        writer.tableProperty(DELETION_VECTORS, str(self.has_vectors).lower()).create()
 
     def read(self):
         """Return the current rows."""
@@ -83,8 +90,8 @@ class AutoCdc(Side):
     A pipeline rejects a Delta target, so the class is called directly. That also spares it the pipeline's overhead.
     """
 
-    def __init__(self, spark, schema: str) -> None:
-        super().__init__(spark, schema)
+    def __init__(self, spark, schema: str, *, has_vectors: bool = False) -> None:
+        super().__init__(spark, schema, has_vectors=has_vectors)
         self._handler = None
         self._batches = 0
 
@@ -119,7 +126,7 @@ class AutoCdc(Side):
         (metadata,) = set(empty.columns) - set(changes.columns)
         deleted = f"{self.schema}.deleted"
         empty.select("id", metadata).write.format("delta").saveAsTable(deleted)
-        empty.select(*COLUMNS, metadata).write.format("delta").saveAsTable(self.table)
+        self.create_table(empty.select(*COLUMNS, metadata))
         identify = self.spark._jsparkSession.sessionState().sqlParser().parseTableIdentifier
         return autocdc.Scd1ForeachBatchHandler(processor, identify(deleted), identify(self.table))
 
@@ -127,8 +134,10 @@ class AutoCdc(Side):
 class Lakelog(Side):
     """A topic from ``init``, read through its published table, or through its view if it has none."""
 
-    def __init__(self, spark, schema: str, settings: Mapping[str, object] | None = None) -> None:
-        super().__init__(spark, schema)
+    def __init__(
+        self, spark, schema: str, settings: Mapping[str, object] | None = None, *, has_vectors: bool = False
+    ) -> None:
+        super().__init__(spark, schema, has_vectors=has_vectors)
         self._settings = settings
         self._config = None
 
@@ -147,6 +156,7 @@ class Lakelog(Side):
                 key_columns="id",
                 order_by="version",
                 delete_when=IS_DELETE,
+                deletion_vectors=self.has_vectors,
                 settings=self._settings,
             )
         (run,) = lake.run(self._config)
@@ -161,7 +171,7 @@ class Script(Side):
         """Keep the newest change of each key, and MERGE it."""
         newest = keep_newest(self.spark.read.parquet(str(file)))
         if not self.spark.catalog.tableExists(self.table):
-            newest.filter(f"NOT ({IS_DELETE})").select(*COLUMNS).write.format("delta").saveAsTable(self.table)
+            self.create_table(newest.filter(f"NOT ({IS_DELETE})").select(*COLUMNS))
             return
         newest.createOrReplaceTempView("changes")
         self.spark.sql(
@@ -183,9 +193,9 @@ class Bare(Side):
         changes.write.format("delta").mode("append").saveAsTable(f"{self.schema}.bronze")
         newest = keep_newest(changes).selectExpr("*", f"{run} AS run")
         if not self.spark.catalog.tableExists(latest):
-            newest.writeTo(latest).using("delta").tableProperty("delta.enableDeletionVectors", "true").create()
+            newest.writeTo(latest).using("delta").tableProperty(DELETION_VECTORS, "true").create()
             live = self.spark.table(latest).filter(f"NOT ({IS_DELETE})")
-            live.select(*COLUMNS).write.format("delta").saveAsTable(self.table)
+            self.create_table(live.select(*COLUMNS))
             return
         newest.createOrReplaceTempView("changes")
         self.spark.sql(
