@@ -71,6 +71,15 @@ def count_initial_files(log: TopicLog, compared: ChangeSet) -> int:
     return layout.count_files(compared.size, size, has_vectors=log.config.flag("deletion.vectors"))
 
 
+def build_scan_conf(log: TopicLog) -> dict[str, str]:
+    """Build the settings under which no task reads more than one file of the log.
+
+    Spark otherwise combines files by their sizes, so a task may get the first and the last keys of a sorted input.
+    """
+    task_bytes = str(min(open_table(log.spark, log.table).size() // 2 + 1, layout.MAX_FILE_BYTES))
+    return {"spark.sql.files.maxPartitionBytes": task_bytes, "spark.sql.files.openCostInBytes": task_bytes}
+
+
 def is_divided_by_key(log: TopicLog, compared: ChangeSet) -> bool:
     """Return whether the Spark partitions of the changes have separate key ranges, as those of a sorted export do.
 
@@ -84,10 +93,11 @@ def is_divided_by_key(log: TopicLog, compared: ChangeSet) -> bool:
         return False
     keys = compared.changes.selectExpr("spark_partition_id() AS task", f"{fields[0].encoded} AS key")
     bounds = keys.groupBy("task").agg(F.min("key").alias("low"), F.max("key").alias("high"))
-    with tables.translate_errors(log.table), plan_once(log.spark):
+    with tables.translate_errors(log.table), plan_once(log.spark), override_conf(log.spark, build_scan_conf(log)):
         ranges = sorted((row["low"], row["high"]) for row in bounds.collect() if row["low"] is not None)
-    # The rows of a single task gain more from the shuffle's parallelism.
-    return len(ranges) > 1 and all(high < next_low for (_, high), (next_low, _) in pairwise(ranges))
+    # The rows of a single task gain more from the shuffle's parallelism, and many small tasks would write small files.
+    most_tasks = max(count_initial_files(log, compared), compared.size // layout.ROW_GROUP_ROWS)
+    return 1 < len(ranges) <= most_tasks and all(high < next_low for (_, high), (next_low, _) in pairwise(ranges))
 
 
 def _hash_key(log: TopicLog) -> Column:

@@ -19,7 +19,13 @@ from lakelog.errors import Conflict
 from lakelog.latest import evolution, layout, silver, small_merge
 from lakelog.latest.compare import CHANGE_COUNTS, ChangeSet, build_duplicate_keys_error, compare
 from lakelog.latest.fold import RankedRange, rank_range
-from lakelog.latest.initial_load import compute_initial_changes, count_initial_files, is_divided_by_key, is_large_range
+from lakelog.latest.initial_load import (
+    build_scan_conf,
+    compute_initial_changes,
+    count_initial_files,
+    is_divided_by_key,
+    is_large_range,
+)
 from lakelog.latest.offset_filters import build_bitmap_filter, build_offset_filter
 from lakelog.metadata.control_rows import CONTROL_BUCKET, PROGRESS_MOVED, build_fingerprint_sql
 from lakelog.metadata.progress import ROW_DIGEST_SQL, LogPosition, Progress
@@ -410,14 +416,17 @@ class Upsert:
         """Replace the rows that match ``where``, provided that the control rows are unchanged."""
         log = self.log
         conf = layout.build_rewrite_conf(max(self.compared.touched)) if self._rewrites_files else layout.KEEP_ORDER_CONF
-        file_rows = {"maxRecordsPerFile": str(math.ceil(self.compared.size / files))}
+        options = None
+        if self.compared.is_divided_by_key:
+            conf = conf | build_scan_conf(log)
+            options = {"maxRecordsPerFile": str(math.ceil(self.compared.size / files))}
         with plan_once(log.spark, self.ranked is not None and self.ranked.size <= limits.SINGLE_TASK_MAX_RECORDS):
             return tables.replace(
                 self._sort_and_add_progress(rows, files),
                 self.log.silver,
                 where,
                 user_metadata=self.after.to_commit_metadata(),
-                options=file_rows if self.compared.is_divided_by_key else None,
+                options=options,
                 conf=conf,
             )
 
