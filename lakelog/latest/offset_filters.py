@@ -5,6 +5,14 @@ from __future__ import annotations
 import json
 from collections.abc import Collection, Mapping
 
+# Delta stores a MERGE's condition in its commit, where a bitmap of LARGE_BITMAP_BITS takes up to 690 KB. A bitmap has
+# BITS_PER_NUMBER up to that size, and grows further only to keep MIN_BITS_PER_NUMBER, which lets 16% of others pass.
+LARGE_BITMAP_BITS = 1 << 21
+BITS_PER_NUMBER = 32
+MIN_BITS_PER_NUMBER = 4
+# A prime, so that a number's second bit does not follow from its first.
+SECOND_BIT_MODULUS = 61
+
 
 def build_offset_filter(offsets: Mapping[int, Collection[int]], partitions: int) -> str:
     """Build a SQL predicate that matches exactly the given offsets of each partition.
@@ -21,15 +29,18 @@ def build_offset_filter(offsets: Mapping[int, Collection[int]], partitions: int)
     return f"array_contains({table}[CAST(pmod(offset + partition, {size}) AS INT)], offset)"
 
 
-def build_bitmap_filter(column: str, offsets: Collection[int]) -> str:
-    """Build a SQL predicate that matches the given offsets, with few false positives, using their low bits.
+def build_bitmap_filter(column: str, numbers: Collection[int]) -> str:
+    """Build a SQL predicate that matches the given offsets or hashes, with few false positives.
 
-    The bitmap is a single literal. An ``IN`` list with thousands of literals takes longer to plan than to run.
+    It is a Bloom filter in which each number sets two bits of one word. The words are a single literal, because an
+    ``IN`` list with thousands of literals takes longer to plan than to run.
     """
-    bits = min(max(64, 1 << (64 * len(offsets) - 1).bit_length()), 1 << 21)
-    words = [0] * (bits // 64)
-    for offset in offsets:
-        words[(offset & (bits - 1)) >> 6] |= 1 << (offset & 63)
+    wanted_bits = max(min(len(numbers) * BITS_PER_NUMBER, LARGE_BITMAP_BITS), len(numbers) * MIN_BITS_PER_NUMBER)
+    size = 1 << ((wanted_bits - 1) // 64).bit_length()
+    words = [0] * size
+    for number in numbers:
+        words[(number >> 6) & (size - 1)] |= 1 << (number & 63) | 1 << (number % SECOND_BIT_MODULUS)
     signed = ",".join(str(word - (1 << 64) if word >> 63 else word) for word in words)
-    word = f"CAST(split('{signed}', ',') AS ARRAY<BIGINT>)[CAST(shiftright({column} & {bits - 1}, 6) AS INT)]"
-    return f"getbit({word}, CAST({column} & 63 AS INT)) = 1"
+    word = f"CAST(split('{signed}', ',') AS ARRAY<BIGINT>)[int(shiftright({column}, 6) & {size - 1})]"
+    bits = f"shiftleft(1L, int({column} & 63)) | shiftleft(1L, int(pmod({column}, {SECOND_BIT_MODULUS})))"
+    return f"(~{word} & ({bits})) = 0"

@@ -21,7 +21,10 @@ if TYPE_CHECKING:
 
 # The keys of up to this many changes are collected.
 MAX_FILTERED_CHANGES = 100_000
-# More keys are hashed into a table of bitmaps. Each row has this many words of 64 bits, for about this many keys.
+# A MERGE's condition has a bitmap of up to this many keys. That adds at most 2.8 MB to its commit.
+MAX_BITMAP_CHANGES = 2_000_000
+# Outside a MERGE, keys that are not collected are hashed into a table of bitmaps. Each row has this many words of
+# 64 bits, for about this many keys.
 BITMAP_WORDS = 8
 KEYS_PER_BITMAP = 8
 # Spark takes this many bytes for each field of a row, even for a NULL.
@@ -60,7 +63,7 @@ class Changes:
         fields = zip(columns.list_key_columns(log.types), schema, strict=False)
         keys = [KeyField(name, field.dataType) for name, field in fields]
         ordered = [key for key in keys if key.data_type.typeName() in ENCODINGS]
-        rows = frames.checkpoint_lazily(rows, ordered=False)
+        rows = frames.checkpoint_unordered(rows, at_most)
         has_null = " OR ".join(f"{key.path} IS NULL" for key in keys)
         if at_most is None or at_most > MAX_FILTERED_CHANGES:
             bounds = [f"array(min({key.encoded}), max({key.encoded}))" for key in ordered]
@@ -99,8 +102,16 @@ class Changes:
         return " AND ".join(conditions) or "TRUE"
 
     def build_hash_filter(self, key_sql: Sequence[str]) -> str:
-        """Build a condition on the expressions of a key that matches every changed key, and few others."""
-        return "TRUE" if self.hashes is None else build_bitmap_filter(_build_hash_sql(key_sql), self.hashes)
+        """Build a condition on the expressions of a key that matches every changed key, and few others.
+
+        Cost: if `hashes` is None, one Spark job that collects eight bytes for each key.
+        """
+        if self.count > MAX_BITMAP_CHANGES:
+            return "TRUE"
+        hashes = self.hashes
+        if hashes is None:
+            hashes = self.rows.selectExpr(_build_hash_sql([key.path for key in self.keys])).toArrow()[0].to_pylist()
+        return build_bitmap_filter(_build_hash_sql(key_sql), hashes)
 
     def narrow(self, rows: DataFrame, key_sql: Sequence[str]) -> DataFrame:
         """Keep the rows of a table that have a changed key, and few others. The table is not shuffled."""

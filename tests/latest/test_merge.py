@@ -198,7 +198,13 @@ def test_commit_metadata_matches_control_rows(lake: Lake) -> None:
 
 
 def test_bitmap_has_few_false_positives(spark: Any) -> None:
-    sets = [{-1}, {0}, {63, 64, 10**12}, set(range(0, 90_000, 7)), {-1, 2**62, *range(5_000, 5_300)}]
+    sets = [
+        {-1},
+        {0},
+        {63, 64, 10**12},
+        set(range(0, 90_000, 7)),
+        {-1, -(2**63), 2**63 - 1, 2**62, *range(5_000, 5_300)},
+    ]
     every = sorted({*range(-1, 100_000), *sets[2], *sets[4]})
     frame = spark.createDataFrame([(offset,) for offset in every], "o BIGINT")
     matches = frame.selectExpr(
