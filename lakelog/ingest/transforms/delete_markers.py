@@ -18,6 +18,11 @@ if TYPE_CHECKING:
     from pyspark.sql import Column, DataFrame
 
 
+def may_have_markers(given: DataFrame, delete_when: str | None) -> bool:
+    """Return whether a function's input has any column that marks deletes."""
+    return any(path[0].lower() in map(str.lower, given.columns) for path in find_references("_tombstone", delete_when))
+
+
 def sum_with_markers(
     given: DataFrame, result: DataFrame, delete_when: str | None, columns: Mapping[str, Column]
 ) -> dict[str, int]:

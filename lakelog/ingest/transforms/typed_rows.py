@@ -29,6 +29,7 @@ from lakelog.ingest.inputs.tabular import (
 from lakelog.ingest.request import Request
 from lakelog.ingest.staging.groups import count_warnings
 from lakelog.ingest.staging.invalid_records import read_line_numbers
+from lakelog.ingest.transforms.delete_markers import may_have_markers
 from lakelog.ingest.values import leading_zeros
 from lakelog.ingest.values.conversion import convert_column
 from lakelog.ingest.values.texts import is_parsed, parse_text
@@ -99,7 +100,10 @@ def read_typed_rows(
         opened = TabularInput(Request(opened), flat=True)
         opened = opened.rename(match_aliases(opened.columns, options.aliases))
         if deliveries.name is not None and not types:
-            return TypedRows(opened, opened.rows, list(opened.columns), {deliveries.name: 0})
+            # Counting the deletes would otherwise plan and scan the version a second time.
+            is_read_twice = may_have_markers(opened.rows, options.mapping.delete_when)
+            valid = frames.checkpoint_lazily(opened.rows) if is_read_twice else opened.rows
+            return TypedRows(opened, valid, list(opened.columns), {deliveries.name: 0})
     elif not isinstance(opened, TabularInput):
         opened = open_input(spark, opened, replace(options, mapping=RowMapping()), sides, limit)
     is_decoded = not isinstance(opened, TabularInput)
