@@ -9,7 +9,7 @@ from pathlib import Path
 import pytest
 from deltalake import DeltaTable
 
-from lakelog import Lake
+from lakelog import Damaged, Lake
 from lakelog.model.names import TableRef
 from lakelog.recovery.repair import refill
 from lakelog.storage.salvage.fsck import salvage_table
@@ -94,7 +94,10 @@ class Shop:
         if result.code and "--confirm" not in command:
             assert (result.code, "--confirm" in result.err, self.list_files() ^ before) == (70, True, set()), result.err
             return self.follow(result.err)
-        assert result.code == 0, result.err
+        if result.code:
+            # A further loss stops the repair again, but only after the confirmed step.
+            assert (result.code, "So far" in result.err, result.err == report) == (70, True, False), result.err
+            return self.follow(result.err)
         if find_commands(result.err, "resume"):
             run_printed(self.cli, result.err, "resume")
             return PAUSES
@@ -210,6 +213,62 @@ def test_erased_key_stays_out_without_its_list(shop):
     assert (shop.follow(report), shop.read()) == (ASKS, TODAY)
     shop.run("run orders")
     assert shop.read() == {**TODAY, 7: 70}
+
+
+def test_confirmation_covers_only_the_losses_that_were_shown(shop):
+    shop.damage("_lakelog/verdicts", "missing-data")
+    shop.put_back("yesterday", "orders/bronze")
+    shutil.rmtree(shop.lake / "_lakelog/erased")
+    assert "--rewind" not in shop.run("verify orders --repair", code=70)
+    report = shop.run("verify orders --repair --confirm", code=70)
+    assert "the last versions of the erased keys are lost" in report
+    run_printed(shop.cli, report, "--rewind")
+    assert shop.read() == YESTERDAY
+
+
+def test_lost_quarantine_and_snapshots_are_reported(shop):
+    lost = ("orders/quarantine", "_lakelog/snapshots", "_lakelog/positions")
+    for table in lost:
+        shop.damage(table, "missing-folder")
+    for report in (shop.run("doctor", code=2), shop.run("verify orders", code=70)):
+        assert [table for table in lost if f"{table} is missing" not in report] == []
+    assert shop.follow(report) == ASKS
+    shop.run("doctor")
+
+
+def test_replaced_topic_misses_its_inherited_erasure(shop, spark):
+    deliver(shop.template, "1.csv", FIRST_DAY)
+    options = """--key-columns id --order-by seq --delete-when "op = 'D'" """
+    shop.run(f"--yes init orders {shop.template}/in --replace {options}")
+    shop.run("doctor")
+    shutil.rmtree(shop.lake / "_lakelog/erased")
+    assert "lacks 1 erasure" in shop.run("doctor", code=2)
+    assert shop.follow(shop.run("run orders", code=70)) == PAUSES
+    Lake(spark, str(shop.lake)).topic("orders").erase({"id": 5})
+    shop.run("run orders")
+    assert sorted(shop.read()) == [1, 2, 3, 4]
+
+
+def test_copy_gets_its_erasure_back_from_the_original(shop, spark):
+    lake = Lake(spark, str(shop.lake))
+    copy = lake.copy_topic("orders", "copied")
+    lake.import_topic(shop.template / "export", name="imported")
+    shop.run("doctor")
+    shutil.rmtree(shop.lake / "_lakelog/erased")
+    with pytest.raises(Damaged, match="lacks 1 erasure of copied"):
+        copy.append([{"id": 5, "amount": 50, "seq": 1}])
+    with pytest.raises(Damaged, match="lacks 1 erasure of imported"):
+        lake.copy_topic("imported", "third")
+    lake.repair("orders", confirm=True)
+    shop.run("doctor")
+
+
+@pytest.mark.parametrize("table", ["orders/silver", "orders/published"])
+def test_copy_from_before_an_erasure_does_not_undo_it(shop, spark, table):
+    shop.put_back("before the erasure", table)
+    if (stopped := shop.cli("run orders")).code:
+        shop.follow(stopped.err)
+    shop.check_next_run(TODAY)
 
 
 def test_killed_repair_keeps_runs_away_and_loses_no_unmerged_record(shop, spark, monkeypatch):
