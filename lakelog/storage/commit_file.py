@@ -26,6 +26,8 @@ if TYPE_CHECKING:
     from pyspark.sql import Row, SparkSession
 
 COMMIT_FILE_NAME = re.compile(r"\d{20}\.json")
+# A repair leaves this empty file for a lost commit, so that the commit before it is not taken for the latest.
+GAP_MARKER = ".{version:020}.lost"
 # From this version on, a process avoids listing a local log twice. A continuous run adds 35,000 files to it in a day.
 LONG_LOG_VERSIONS = 200
 # The DESCRIBE HISTORY columns that are copied unchanged from ``commitInfo``.
@@ -84,7 +86,8 @@ def _find_latest_version(folder: str) -> int | None:
         version = known.version
         while _stat_commit(folder, version + 1) is not None:
             version += 1
-        return version
+        if not _has_successor(folder, version):
+            return version
     try:
         name = max(filter(COMMIT_FILE_NAME.fullmatch, os.listdir(folder)), default=None)
     except OSError:
@@ -93,18 +96,21 @@ def _find_latest_version(folder: str) -> int | None:
 
 
 def get_if_latest(spark: SparkSession | None, table: TableRef, version: int) -> CommitFile | None:
-    """Return the commit file of ``version`` if it is the latest, otherwise None. Cost: two stat calls."""
+    """Return the commit file of ``version`` if it is the latest, otherwise None. Cost: three stat calls."""
     folder = _get_log_directory(spark, table)
     if folder is None:
         latest = find_latest(spark, table)
         return latest if latest is not None and latest.version == version else None
-    if os.path.exists(os.path.join(folder, f"{version + 1:020}.json")):
-        return None
-    return _stat_commit(folder, version)
+    return None if _has_successor(folder, version) else _stat_commit(folder, version)
+
+
+def _has_successor(folder: str, version: int) -> bool:
+    names = (f"{version + 1:020}.json", GAP_MARKER.format(version=version + 1))
+    return any(os.path.exists(os.path.join(folder, name)) for name in names)
 
 
 def is_current(spark: SparkSession | None, table: TableRef, seen: CommitFile | None) -> bool:
-    """Return whether a commit is still the latest. Cost: two stat calls, whereas Delta lists the directory."""
+    """Return whether a commit is still the latest. Cost: three stat calls, whereas Delta lists the directory."""
     return seen is not None and seen == get_if_latest(spark, table, seen.version)
 
 

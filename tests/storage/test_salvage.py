@@ -10,6 +10,7 @@ from deltalake import DeltaTable, write_deltalake
 
 from lakelog import Conflict
 from lakelog.model.names import TableRef
+from lakelog.storage import commit_file
 from lakelog.storage.deltars.table import Table
 from lakelog.storage.salvage.fsck import Loss, salvage_table
 from lakelog.storage.salvage.log_files import locate_vector
@@ -48,7 +49,7 @@ def test_salvaged_table_keeps_its_id_and_every_readable_row(numbers, damage):
     assert (Loss.parse(Table(numbers).history(1)[0]) is None) == (kind == "checkpoint")
 
 
-@pytest.mark.parametrize("writes", range(4))
+@pytest.mark.parametrize("writes", range(5))
 def test_interrupted_salvage_can_be_repeated(numbers, monkeypatch, writes):
     cut_commit(Path(numbers.path))
     allowed = [LocalFiles.write] * writes
@@ -59,6 +60,15 @@ def test_interrupted_salvage_can_be_repeated(numbers, monkeypatch, writes):
         salvage_table(None, survey)
     assert read(numbers) == [0, 1, 2] and Loss.parse(Table(numbers).history(1)[0]).has_commits
     assert [file.name for file in Path(numbers.path, "damaged").iterdir()] == [f"{3:020}.json.parquet"]
+
+
+def test_process_that_knew_the_commit_before_a_lost_one_sees_the_repair(numbers, monkeypatch):
+    monkeypatch.setattr(commit_file, "LONG_LOG_VERSIONS", 0)
+    assert Table(numbers).version == commit_file.find_latest(None, numbers).version == 3
+    write_deltalake(numbers.path, pyarrow.table({"n": [4], "part": ["a"]}), mode="append")
+    cut_commit(Path(numbers.path))
+    salvage_table(None, survey_table(None, numbers))
+    assert Table(numbers).version == commit_file.find_latest(None, numbers).version == 5
 
 
 def test_commit_after_the_survey_is_not_overwritten(numbers):

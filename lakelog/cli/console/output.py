@@ -272,6 +272,8 @@ def print_verified(result: Verified) -> None:
             f"    partition {row['partition']}, key {format_cell(row['key'])}: {row['difference']}:"
             f" offset {expected} expected, {actual} found"
         )
+    if result.differences:
+        print_message(f"To rebuild the latest table, run {cli_hint('verify', result.topic, repair=True)}.")
     for warning in result.warnings:
         print_message(f"Warning: {warning}")
     if result.unproved is not None:

@@ -33,7 +33,7 @@ from lakelog.job.running.steps import IDLE_STEPS, MAX_IDLE_MS, STEPS, RunContext
 from lakelog.latest.views import find_reader_view
 from lakelog.metadata.progress import read_progress, require_within_log
 from lakelog.metadata.tail import read_log_end
-from lakelog.model.hints import readdress_commands
+from lakelog.model.hints import readdress_commands, repair_hint
 from lakelog.model.records import as_datetime
 from lakelog.model.results import DONE, FAILED, INTERRUPTED, NOTHING, SKIPPED, Pause, Result, Run, Step
 from lakelog.model.results.runs import Schedule, TableState
@@ -42,9 +42,11 @@ from lakelog.model.text import hints_for_topic
 from lakelog.model.warning import log_warning, record_warnings, warn
 from lakelog.publishing import state as publishing
 from lakelog.recovery.repair.topic_definition import select_reported
+from lakelog.snapshots.take import MAX_REBUILD_COUNT
 from lakelog.sources.configured import Lookup
 from lakelog.sources.protocol import ProgressCallback, Source
 from lakelog.storage import commit_cache
+from lakelog.storage.table_properties import IDENTITY
 
 # Spark has to replay the log of the runs table to count its files, so only one of this many runs does that.
 RUNS_PER_FILE_CHECK = 8
@@ -262,6 +264,7 @@ def _run_steps(engines: Engines, request: RunRequest, state: _RunState, signals:
     state.before = work.previous["after"] if work.is_idle else _read_state(work)
     if any(end < state.before["merged"][index] for index, end in state.before.get("ends", {}).items()):
         work.inspect(_require_current_log)
+    _warn_of_older_latest_table(work, state.before)
     bad_file: LakelogError | None = None
     if work.is_idle and (findings := work.previous["schedule"].get("cleaning")):
         load_findings(work.reader.log, findings, state.before["bronze"], state.before["silver"])
@@ -311,6 +314,22 @@ def _require_current_log(topic: Topic) -> None:
     # A restore truncates the log first.
     if end.intent is None and merged.log_epoch >= end.epoch:
         require_within_log(topic.name, merged, end.ends())
+
+
+def _warn_of_older_latest_table(work: RunContext, before: TableState) -> None:
+    """Warn if only the latest table has gone back since the last run. Merges cannot repeat an erasure or a revert."""
+    last = work.previous.get("after")
+    if not last or not before or before["silver"] >= last["silver"] or before["bronze"] < last["bronze"]:
+        return
+    is_same_topic = (work.previous.get("schedule") or {}).get("properties", {}).get(IDENTITY) == work.reader.uuid
+    # A table that was created again from the log starts at version 0 too.
+    if is_same_topic and work.inspect(lambda topic: read_progress(topic.log).generation) <= MAX_REBUILD_COUNT:
+        warn(
+            f"the latest table has gone back from version {last['silver']} to {before['silver']}, so it may have"
+            f" erased, reverted or deleted rows again. Unless it has been repaired since,"
+            f" run {repair_hint(work.reader.name)}.",
+            subject=work.reader.name,
+        )
 
 
 def _has_pending_changes(work: RunContext, state: _RunState) -> bool:

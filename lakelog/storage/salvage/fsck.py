@@ -13,7 +13,8 @@ from collections.abc import Mapping
 from typing import TYPE_CHECKING, Any, NamedTuple
 
 from lakelog.errors import NOTHING_WRITTEN, Conflict
-from lakelog.storage.deltars.mirror import get_checkpoint_name, get_commit_name
+from lakelog.storage.commit_file import GAP_MARKER
+from lakelog.storage.deltars.mirror import LOG, get_checkpoint_name, get_commit_name
 from lakelog.storage.lock import table_lock
 from lakelog.storage.salvage.log_files import Action, encode_checkpoint
 from lakelog.storage.salvage.survey import CHECKPOINT_HINT, Survey, translate_access_errors
@@ -71,6 +72,8 @@ def salvage_table(spark: SparkSession | None, survey: Survey) -> None:
         except FileExistsError as error:
             problem = f"{survey.table}: another writer committed during the repair."
             raise Conflict(problem, effect=NOTHING_WRITTEN, fix="Try again.") from error
+        for gap in survey.gaps:
+            files.write(f"{LOG}/{GAP_MARKER.format(version=gap)}", b"")
         for name in survey.corrupt:
             files.write(SET_ASIDE.format(name=posixpath.basename(name)), files.read(name))
             files.delete(name)

@@ -44,6 +44,7 @@ class Survey:
         lost: The ``add`` of each data file that is missing or has the wrong size.
         removed: The ``remove`` of each file that only earlier versions need.
         corrupt: The files of the Delta log that cannot be decoded.
+        gaps: The versions of the missing or corrupt commits that directly follow one that exists.
         has_lost_commits: Whether changes are unknown, so that ``live`` may lack files or have outdated ones.
     """
 
@@ -56,6 +57,7 @@ class Survey:
     lost: list[Any] = field(default_factory=list)
     removed: dict[str, Any] = field(default_factory=dict)
     corrupt: list[str] = field(default_factory=list)
+    gaps: list[int] = field(default_factory=list)
     has_lost_commits: bool = False
 
     @property
@@ -175,6 +177,8 @@ def _replay_commits(survey: Survey, names: Collection[str], checkpoint: int) -> 
             survey.corrupt.append(name)
         elif actions is None and (version > checkpoint or version == survey.version):
             survey.problems.append(f"{name} is missing")
+        if actions is None and get_commit_name(version - 1) in names:
+            survey.gaps.append(version)
         if version <= checkpoint:
             continue
         survey.apply(actions or ())

@@ -9,7 +9,8 @@ from pathlib import Path
 import pytest
 from deltalake import DeltaTable
 
-from lakelog import Damaged, Lake
+from lakelog import Damaged, Lake, LakelogWarning
+from lakelog.job.leases.holder import LeaseHolder
 from lakelog.model.names import TableRef
 from lakelog.recovery.repair import refill
 from lakelog.storage.salvage.fsck import salvage_table
@@ -115,6 +116,8 @@ class Shop:
 @pytest.fixture
 def shop(spark, template, tmp_path, cli, monkeypatch) -> Shop:
     monkeypatch.chdir(tmp_path)
+    # A lost commit can bring back the lease of a finished run. Outside a test, its process has exited.
+    monkeypatch.setattr(LeaseHolder, "is_gone", lambda holder: True)
     return Shop(template, tmp_path, cli)
 
 
@@ -251,7 +254,8 @@ def test_replaced_topic_misses_its_inherited_erasure(shop, spark):
 
 def test_copy_gets_its_erasure_back_from_the_original(shop, spark):
     lake = Lake(spark, str(shop.lake))
-    copy = lake.copy_topic("orders", "copied")
+    with pytest.warns(LakelogWarning):
+        copy = lake.copy_topic("orders", "copied")
     lake.import_topic(shop.template / "export", name="imported")
     shop.run("doctor")
     shutil.rmtree(shop.lake / "_lakelog/erased")
@@ -264,10 +268,13 @@ def test_copy_gets_its_erasure_back_from_the_original(shop, spark):
 
 
 @pytest.mark.parametrize("table", ["orders/silver", "orders/published"])
-def test_copy_from_before_an_erasure_does_not_undo_it(shop, spark, table):
+def test_copy_from_before_an_erasure_does_not_undo_it(shop, table):
     shop.put_back("before the erasure", table)
-    if (stopped := shop.cli("run orders")).code:
-        shop.follow(stopped.err)
+    report = shop.run("run orders")
+    assert shop.read() == TODAY
+    if table == "orders/silver":
+        assert find_commands(report, "--repair") == find_commands(shop.run("verify orders", code=70), "--repair")
+        assert shop.follow(report) == HEALS
     shop.check_next_run(TODAY)
 
 

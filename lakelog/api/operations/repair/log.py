@@ -56,7 +56,10 @@ def refill_log(context: TopicContext, plan: RepairPlan) -> None:
             without_latest = replace(shortfall, merged=None)
             plan.done += refill.refill(log, without_latest, context.properties, now=context.clock(), rebuild=False)
         return
-    losses = describe_losses(shortfall, has_latest=shortfall.merged is not None) + erasure_losses
+    has_latest = shortfall.merged is not None
+    # The loss of the log's files was confirmed before it was salvaged, perhaps in an earlier repair.
+    is_confirmed = not is_choice and has_latest
+    losses = [] if is_confirmed else describe_losses(shortfall, has_latest=has_latest) + erasure_losses
     plan.approve([problem], "write the rows of the latest table back into the log", losses, is_choice=is_choice)
     write_log(context, plan, shortfall, context.properties)
     context.refresh()
