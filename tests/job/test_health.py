@@ -82,11 +82,9 @@ def test_run_report_shows_that_a_table_is_lost(stored, monkeypatch, count, table
         orders.require_whole()
 
 
-@pytest.mark.parametrize(
-    "archive", sorted(Path(__file__).parents[1].glob("data/release-*.tar.gz")), ids=lambda path: path.name
-)
-def test_lake_of_an_earlier_release_is_not_damaged(archive, tmp_path):
-    unpack_lake(archive, tmp_path)
+@pytest.mark.parametrize("release", ["8a4dbb1", "1167e8dd", "5fa898eb", "c4261baf"])
+def test_lake_of_an_earlier_release_is_not_damaged(release, tmp_path):
+    unpack_lake(Path(__file__).parents[1] / f"data/release-{release}.tar.gz", tmp_path)
     root = str(next(tmp_path.rglob("_lakelog/runs")).parents[1])
     assert damage.find_damage(None, root, None) == {}
     lake = Lake(root)
