@@ -5,7 +5,9 @@ from __future__ import annotations
 import json
 from collections.abc import Collection, Mapping
 
-# Delta stores a MERGE's condition in its commit, where a bitmap of LARGE_BITMAP_BITS takes up to 690 KB. A bitmap has
+from lakelog.storage.workarounds.long_conditions import abbreviate
+
+# A bitmap of LARGE_BITMAP_BITS adds up to 690 KB to the statement that Spark has to parse. A bitmap has
 # BITS_PER_NUMBER up to that size, and grows further only to keep MIN_BITS_PER_NUMBER, which lets 16% of others pass.
 LARGE_BITMAP_BITS = 1 << 21
 BITS_PER_NUMBER = 32
@@ -33,7 +35,8 @@ def build_bitmap_filter(column: str, numbers: Collection[int]) -> str:
     """Build a SQL predicate that matches the given offsets or hashes, with few false positives.
 
     It is a Bloom filter in which each number sets two bits of one word. The words are a single literal, because an
-    ``IN`` list with thousands of literals takes longer to plan than to run.
+    ``IN`` list with thousands of literals takes longer to plan than to run. Run a MERGE with it under
+    `long_conditions.PRINTING_CONF`, which keeps the literal out of the commit.
     """
     wanted_bits = max(min(len(numbers) * BITS_PER_NUMBER, LARGE_BITMAP_BITS), len(numbers) * MIN_BITS_PER_NUMBER)
     size = 1 << ((wanted_bits - 1) // 64).bit_length()
@@ -43,4 +46,4 @@ def build_bitmap_filter(column: str, numbers: Collection[int]) -> str:
     signed = ",".join(str(word - (1 << 64) if word >> 63 else word) for word in words)
     word = f"CAST(split('{signed}', ',') AS ARRAY<BIGINT>)[int(shiftright({column}, 6) & {size - 1})]"
     bits = f"shiftleft(1L, int({column} & 63)) | shiftleft(1L, int(pmod({column}, {SECOND_BIT_MODULUS})))"
-    return f"(~{word} & ({bits})) = 0"
+    return abbreviate(f"(~{word} & ({bits})) = 0")

@@ -38,6 +38,7 @@ from lakelog.storage import replace_on, tables
 from lakelog.storage.errors import get_condition, has_error_marker
 from lakelog.storage.reader import TableReader, open_table
 from lakelog.storage.statement import plan_once, scan_short_rows, small_statement
+from lakelog.storage.workarounds.long_conditions import PRINTING_CONF
 
 if TYPE_CHECKING:
     from pyspark.sql import DataFrame
@@ -383,6 +384,7 @@ class Upsert:
             scatter=self.log.config.number("silver.buckets") > 1,
             adaptive=True,
             user_metadata=self.after.to_commit_metadata(),
+            conf=PRINTING_CONF,
         )
 
     def commit_by_overwrite(self, files: int, key_filter: str = "TRUE") -> int:

@@ -21,7 +21,7 @@ if TYPE_CHECKING:
 
 # The keys of up to this many changes are collected.
 MAX_FILTERED_CHANGES = 100_000
-# A MERGE's condition has a bitmap of up to this many keys. That adds at most 2.8 MB to its commit.
+# A MERGE's condition has a bitmap of up to this many keys. That adds at most 2.8 MB to the statement.
 MAX_BITMAP_CHANGES = 2_000_000
 # Outside a MERGE, keys that are not collected are hashed into a table of bitmaps. Each row has this many words of
 # 64 bits, for about this many keys.

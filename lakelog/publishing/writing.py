@@ -31,6 +31,7 @@ from lakelog.storage import table_properties, tables
 from lakelog.storage.commits import create_commit_tag
 from lakelog.storage.session_conf import override_conf
 from lakelog.storage.statement import can_narrow, lock_for_commit, small_statement
+from lakelog.storage.workarounds.long_conditions import PRINTING_CONF
 
 if TYPE_CHECKING:
     from pyspark.sql import DataFrame
@@ -202,12 +203,14 @@ def _merge(attempt: Attempt, changes: Changes, conversion: Conversion) -> None:
     conditions = [rows.build_same_key_sql(conversion, has_null=changes.has_null)]
     is_few = changes.can_broadcast and changes.count <= limits.SMALL_MERGE_RECORDS
     in_one_task = is_few and attempt.table_bytes <= ONE_TASK_FACTOR * limits.SMALL_TABLE_BYTES
+    conf = conversion.merge_conf | attempt.layout.build_merge_conf(attempt.table_rows)
     # Literals make Spark compile new code, which costs more than reading the keys of a small table.
     if not attempt.is_small:
         conditions.append(changes.build_range_filter(key_sql))
         if attempt.layout.has_vectors:
             # Delta then shuffles only the rows that pass this filter, and not their whole files.
             conditions.append(changes.build_hash_filter(key_sql))
+            conf |= PRINTING_CONF
             in_one_task = is_few and attempt.table_rows <= MAX_FILTERED_ROWS
     narrow_conf = ONE_TASK_CONF if in_one_task and can_narrow(attempt.log.spark) else {}
     with override_conf(attempt.log.spark, narrow_conf, is_narrow=True):
@@ -220,7 +223,7 @@ def _merge(attempt: Attempt, changes: Changes, conversion: Conversion) -> None:
             f" THEN INSERT ({', '.join(values)}) VALUES ({', '.join(values.values())})",
             adaptive=True,
             user_metadata=attempt.metadata,
-            conf=conversion.merge_conf | attempt.layout.build_merge_conf(attempt.table_rows),
+            conf=conf,
         )
 
 
