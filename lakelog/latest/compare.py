@@ -44,8 +44,7 @@ class ChangeSet:
             ``key``, ``offset`` and ``lost_to``.
         key_ranges: For each key field, the range from the lowest to the highest value that changes.
         scanned: The files of the latest table, if the comparison read all of it.
-        is_divided_by_key: Whether the Spark partitions of ``changes`` are known to have separate key ranges, under
-            the settings of `initial_load.build_scan_conf`.
+        is_divided_by_key: Whether the Spark partitions of ``changes`` are known to have separate key ranges.
     """
 
     changes: DataFrame
@@ -95,7 +94,7 @@ def compare(log: TopicLog, ranked: RankedRange, at: int | None) -> ChangeSet:
         if at is None:
             return summarize_changes(log, ranked, add_null_stored_columns(ranked))
         with scan_short_rows(log.spark, ranked.has_short_keys):
-            rows = frames.checkpoint_unordered(_join_stored_rows(log, ranked, at), ranked.size)
+            rows = frames.checkpoint_lazily(_join_stored_rows(log, ranked, at), ordered=False)
         with small_statement(log.spark, ranked.size if ranked.shuffles_little else None):
             return summarize_changes(log, ranked, rows)
 

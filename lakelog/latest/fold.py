@@ -6,7 +6,7 @@ already in the latest table. The counts therefore do not depend on how the log i
 
 from __future__ import annotations
 
-from collections.abc import Mapping, Sequence
+from collections.abc import Mapping
 from dataclasses import dataclass
 from functools import cached_property
 from typing import TYPE_CHECKING, Any
@@ -119,9 +119,8 @@ def rank_range(log: TopicLog, start: Mapping[int, int], ends: Mapping[int, int],
         with small_statement(log.spark, size), plan_once(log.spark):
             return RankedRange(log.types, frames.checkpoint_lazily(add_ranks(log, rows.coalesce(1))), size)
     if log.rule.versioned:
-        ranked = add_ranks(log, rows.withColumn("hash", F.xxhash64("key")), sort_prefix=["hash"]).drop("hash")
-        return RankedRange(log.types, frames.checkpoint_unordered(ranked, size), size)
-    records = frames.checkpoint_unordered(rows, size)
+        return RankedRange(log.types, frames.checkpoint_lazily(add_ranks(log, rows), ordered=False), size)
+    records = frames.checkpoint_lazily(rows, ordered=False)
     last = (
         records.filter("key IS NOT NULL")
         .groupBy("partition", "key")
@@ -131,7 +130,7 @@ def rank_range(log: TopicLog, start: Mapping[int, int], ends: Mapping[int, int],
     last = F.broadcast(last) if size <= BROADCAST_MAX_ROWS else last
     winners = records.join(last, ["partition", "offset"], "left_semi")
     ranked = winners.select("*", F.col("offset").alias("rank"), F.col("offset").alias("best"))
-    return RankedRange(log.types, frames.checkpoint_unordered(ranked, size), size, records)
+    return RankedRange(log.types, frames.checkpoint_lazily(ranked, ordered=False), size, records)
 
 
 def read_with_versions(log: TopicLog, start: Mapping[int, int], ends: Mapping[int, int], at: int) -> DataFrame:
@@ -149,14 +148,11 @@ def build_bucket(log: TopicLog) -> Column:
     return (F.lit(0) if buckets == 1 else F.pmod(F.xxhash64("key"), F.lit(buckets))).cast("int")
 
 
-def add_ranks(log: TopicLog, rows: DataFrame, *, sort_prefix: Sequence[str] = ()) -> DataFrame:
-    """Add each row's ``rank``, its key's ``best`` rank and, for versioned rules, the best rank ``before`` it.
-
-    ``sort_prefix`` names columns that depend only on the key. Spark sorts fastest if the first column tells keys apart.
-    """
+def add_ranks(log: TopicLog, rows: DataFrame) -> DataFrame:
+    """Add each row's ``rank``, its key's ``best`` rank and, for versioned rules, the best rank ``before`` it."""
     from pyspark.sql import Window
 
-    by_key = Window.partitionBy(*sort_prefix, "partition", "key")
+    by_key = Window.partitionBy("partition", "key")
     ordered = by_key.orderBy("offset")
     barrier = None
     if log.rule.barriers:

@@ -18,9 +18,6 @@ SINGLE_TASK_MAX_RECORDS = 100_000
 # The cleaner writes segments up to this total size in a single task, one file per segment.
 SINGLE_TASK_MAX_BYTES = 8 << 20
 
-# Checkpoints of up to this many rows are kept as Java objects, which take more memory and less time to scan.
-DESERIALIZED_MAX_ROWS = 2_000_000
-
 # Keys of up to this many bytes on average are scanned in large batches.
 SHORT_KEY_BYTES = 256
 

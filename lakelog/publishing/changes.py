@@ -63,7 +63,7 @@ class Changes:
         fields = zip(columns.list_key_columns(log.types), schema, strict=False)
         keys = [KeyField(name, field.dataType) for name, field in fields]
         ordered = [key for key in keys if key.data_type.typeName() in ENCODINGS]
-        rows = frames.checkpoint_unordered(rows, at_most)
+        rows = frames.checkpoint_lazily(rows, ordered=False)
         has_null = " OR ".join(f"{key.path} IS NULL" for key in keys)
         if at_most is None or at_most > MAX_FILTERED_CHANGES:
             bounds = [f"array(min({key.encoded}), max({key.encoded}))" for key in ordered]

@@ -227,12 +227,6 @@ def checkpoint_lazily(frame: DataFrame, *, deserialized: bool = False, ordered: 
     return _checkpoint_to_files(frame, ordered)
 
 
-def checkpoint_unordered(frame: DataFrame, at_most: int | None) -> DataFrame:
-    """`checkpoint_lazily` for rows that several jobs read in any order. Only very many rows are stored serialized."""
-    is_bounded = at_most is not None and at_most <= limits.DESERIALIZED_MAX_ROWS
-    return checkpoint_lazily(frame, deserialized=is_bounded, ordered=False)
-
-
 def _checkpoint_to_files(frame: DataFrame, ordered: bool) -> DataFrame:
     """Write rows to temporary Parquet files and read them back. The files are removed when no plan needs them."""
     spark = frame.sparkSession
