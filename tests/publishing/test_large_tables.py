@@ -71,8 +71,12 @@ def test_a_publish_keeps_key_order_and_reads_only_the_files_with_its_keys(lake, 
 
 
 @pytest.mark.long
-def test_a_key_with_a_null_column_is_kept_and_updated(lake, monkeypatch):
-    topic = lake.create_topic("t", key="id INT, shop STRING", value="n INT", config={"publish.table": True})
+@pytest.mark.parametrize("is_filtered", [False, True])
+def test_a_key_with_a_null_column_is_kept_and_updated(lake, monkeypatch, is_filtered):
+    config = {"publish.table": True, "publish.deletion.vectors": is_filtered}
+    topic = lake.create_topic("t", key="id INT, shop STRING", value="n INT", config=config)
+    if is_filtered:
+        monkeypatch.setattr(changes, "MAX_FILTERED_CHANGES", 0)
 
     def publish(*rows):
         Lake(lake.root).topic("t").append([{"key": {"id": 1, "shop": shop}, "value": {"n": n}} for shop, n in rows])
