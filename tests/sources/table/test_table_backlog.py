@@ -19,7 +19,7 @@ from tests.sources.table.bronze import FEED, Bronze, deny_commit_files
 MAPPED = "delta.columnMapping.mode = 'name'"
 
 
-def play_backlog(lake, location, properties=""):
+def play_backlog(lake, location, properties="", empty_loads=()):
     """Load appends with upkeep between them. Without an ordering column, only the order of commits decides."""
     bronze = Bronze(
         lake,
@@ -37,7 +37,8 @@ def play_backlog(lake, location, properties=""):
     bronze.sql("DELETE FROM {} WHERE day < 2")
     bronze.sql("ALTER TABLE {} ADD COLUMN bonus INT")
     bronze.insert("(2, 20, 3, 'U', NULL, 2)")
-    (batch,) = bronze.run()
+    *earlier, batch = bronze.run()
+    assert [(load["names"], load["records"]) for load in earlier] == [([name], 0) for name in empty_loads]
     assert batch["names"] == ["version 1", "version 2", "version 6"]
     assert bronze.read_published("array(qty, day)") == {1: [10, 1], 2: [22, None]}
 
@@ -68,7 +69,8 @@ def test_backlog_with_column_mapping(lake, tmp_path, properties):
 def test_backlog_of_a_protected_table(spark, monkeypatch, properties):
     deny_commit_files(monkeypatch)
     with create_schema(spark) as schema, connect_to(spark) as client:
-        play_backlog(Lake(client, schema), f"{schema}.bronze", properties)
+        # Without its commit file, only a read shows that CREATE TABLE has added no rows.
+        play_backlog(Lake(client, schema), f"{schema}.bronze", properties, empty_loads=["version 0"])
 
 
 @pytest.mark.long
