@@ -21,6 +21,7 @@ from lakelog.job.commands.flags import INPUT_FLAGS, Flags
 from lakelog.job.config.invocation import address_advice
 from lakelog.job.config.source_options import parse_inputs
 from lakelog.job.interrupt import Signals
+from lakelog.model.config import SETTINGS
 from lakelog.model.options import Option
 from lakelog.model.text import hints_for_topic
 from lakelog.storage.errors import translate_error
@@ -207,8 +208,9 @@ class Command(TyperCommand):
 def _respell_setting(argument: str, following: str) -> str:
     flag, equals, attached = argument.partition("=")
     value = attached if equals else following
+    names_setting = ASSIGNMENT.match(value) or value in SETTINGS
     # A path such as env=prod/lakelog.toml looks like a setting too.
-    is_setting = flag == "--config" and ASSIGNMENT.match(value) and not os.path.isfile(value)
+    is_setting = flag == "--config" and names_setting and not os.path.isfile(value)
     return f"--set{equals}{attached}" if is_setting else argument
 
 
