@@ -260,6 +260,7 @@ FLAGS = [
         (f"topic create x --config segment.ms {IN}", "NAME=VALUE"),
         (f"lake configure --config x {IN}", "NAME=VALUE"),
         ("topic list --config nowhere.toml", "cannot be read"),
+        ("topic create x --config nowhere.toml", "cannot be read"),
         ("status --config good.csv", "is not valid TOML"),
     ),
 ]

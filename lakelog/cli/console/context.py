@@ -21,7 +21,6 @@ from lakelog.job.commands.flags import INPUT_FLAGS, Flags
 from lakelog.job.config.invocation import address_advice
 from lakelog.job.config.source_options import parse_inputs
 from lakelog.job.interrupt import Signals
-from lakelog.model.config import SETTINGS
 from lakelog.model.options import Option
 from lakelog.model.text import hints_for_topic
 from lakelog.storage.errors import translate_error
@@ -70,6 +69,7 @@ FormatOption = Annotated[
 Inputs = dict[str, Any]
 COMMON_OPTIONS: dict[str, Any] = {"root": Root, "config": Config, "json": Json, "yes": Yes, "debug": Debug}
 ASSIGNMENT = re.compile(r"[^/=]*=")
+BARE_NAME = re.compile(r"[\w.]+")
 # Matches a leading SQL comment, but not an option (--name or --name=value) or a bare --.
 LEADING_SQL_COMMENT = re.compile(r"--(?![A-Za-z][\w-]*(?:=|\Z)|\Z)")
 
@@ -208,7 +208,8 @@ class Command(TyperCommand):
 def _respell_setting(argument: str, following: str) -> str:
     flag, equals, attached = argument.partition("=")
     value = attached if equals else following
-    names_setting = ASSIGNMENT.match(value) or value in SETTINGS
+    # A bare name is a setting that lacks its value.
+    names_setting = ASSIGNMENT.match(value) or (BARE_NAME.fullmatch(value) and not value.endswith(".toml"))
     # A path such as env=prod/lakelog.toml looks like a setting too.
     is_setting = flag == "--config" and names_setting and not os.path.isfile(value)
     return f"--set{equals}{attached}" if is_setting else argument
