@@ -33,7 +33,7 @@ from lakelog.storage.operation_conf import (
     WRITER_TUNING,
 )
 from lakelog.storage.session_state import Layer, SessionState, Values, get_state
-from lakelog.storage.workarounds import conf_requests
+from lakelog.storage.workarounds import conf_requests, timestamp_statistics
 
 if TYPE_CHECKING:
     from pyspark.sql import SparkSession
@@ -74,9 +74,11 @@ def _begin_operation(spark: SparkSession, state: SessionState, layer: Layer, kee
         # A lost connection may have kept the last operation from restoring the user's values.
         _send_changes(spark, state)
         state.current.clear()
-        _load(spark, state, [*RESULT_CONF, *WRITER_CONF, *WRITER_TUNING, SNAPSHOT_PARTITIONS, *STATEMENT_SETTINGS])
+        overridden = [*RESULT_CONF, *WRITER_CONF, *WRITER_TUNING, SNAPSHOT_PARTITIONS, *STATEMENT_SETTINGS]
+        _load(spark, state, [*overridden, *timestamp_statistics.SETTINGS])
         unchosen = {name: value for name, value in WRITER_TUNING.items() if state.current[name] is None}
-        layer.values = {**unchosen, **WRITER_CONF, **{name: RESULT_CONF[name] for name in _list_harmful(state, keeps)}}
+        harmless = {name: RESULT_CONF[name] for name in _list_harmful(state, keeps)}
+        layer.values = {**unchosen, **WRITER_CONF, **harmless, **timestamp_statistics.build_conf(state.current)}
         if is_connect_session(spark):
             # The server analyzes a retained version again for each action. `tables.read` keeps the check for others.
             layer.values = {**layer.values, ENFORCE_RETENTION: "false"}

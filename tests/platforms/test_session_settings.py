@@ -1,5 +1,6 @@
 """No setting of the session changes a result in silence."""
 
+import contextlib
 import datetime
 
 import pyarrow
@@ -9,13 +10,18 @@ from pyarrow import parquet
 
 from lakelog import Damaged, InvalidRequest, Lake, LakelogWarning, Refused
 from lakelog.job.leases import runs_table
+from lakelog.model.time_zones import SESSION_TIME_ZONE
+from lakelog.publishing import target
 from lakelog.sources.append import append_from
 from lakelog.sources.table import TableSource
 from lakelog.storage.operation_conf import RESULT_CONF
+from lakelog.storage.workarounds.timestamp_statistics import EXCLUDED_RULES, TIMESTAMP_TYPE
 from tests.administrator import list_data_files, take_away
 from tests.job.catalogs import Orders, create_schema
 from tests.job.lazy_runs import run_lazily
 from tests.platforms.connect_server import connect_to
+from tests.scale.sizes import lower_limits
+from tests.sessions import create_session
 from tests.tables import write_lines
 from tests.worst_settings import SKIPPING_WARNING, WORST_SETTINGS, apply_worst_settings, create_worst_session
 
@@ -84,6 +90,39 @@ def test_input_under_the_worst_settings(lake, tmp_path):
         (1, datetime.date(2026, 1, 5), datetime.datetime(2026, 1, 5, 9, 0, 0, 456, datetime.timezone.utc)),
         (2, datetime.date(2026, 1, 6), None),
     ]
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("platform", ["path", "connect"])
+def test_timestamps_are_found_when_the_default_type_has_no_zone(spark, tmp_path, monkeypatch, platform):
+    times = [datetime.datetime(2026, 1, 5, hour, tzinfo=datetime.timezone.utc) for hour in (9, 10, 11)]
+    users_rule = "org.apache.spark.sql.catalyst.optimizer.ConvertToLocalRelation"
+    with contextlib.ExitStack() as stack:
+        if platform == "connect":
+            root = stack.enter_context(create_schema(spark))
+            session = stack.enter_context(connect_to(spark))
+        else:
+            root = str(tmp_path / "lake")
+            session = create_session(spark)
+        session.conf.set(TIMESTAMP_TYPE, "TIMESTAMP_NTZ")
+        session.conf.set(SESSION_TIME_ZONE, "Europe/Berlin")
+        session.conf.set(EXCLUDED_RULES, users_rule)
+        # Only the merge and the publish of a large table look for ranges of keys.
+        lower_limits(monkeypatch)
+        topic = Lake(session, root).create_topic(
+            "readings", key="taken TIMESTAMP_LTZ", value="level INT", config={"publish.table": True}
+        )
+        for level in (0, 1):
+            topic.append([{"taken": time, "level": level} for time in times[level : level + 2]])
+            topic.merge()
+            published = topic.publish()
+
+        rows = session.table(target.locate(topic.log).sql()).toArrow().to_pylist()
+        assert {row["taken"]: row["level"] for row in rows} == dict(zip(times, [0, 1, 1], strict=True))
+        assert published.method == "incremental"
+        assert topic.get(times[1])["level"] == 1
+        assert topic.offset_for("2000-01-01T00:00:00Z") == topic.start()
+        assert session.conf.get(EXCLUDED_RULES) == users_rule
 
 
 @pytest.mark.long

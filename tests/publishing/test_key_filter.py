@@ -75,8 +75,6 @@ def test_the_filter_finds_keys_of_every_type_and_stays_out_of_the_history(spark,
             stack.enter_context(simulate_serverless(session))
         else:
             apply_worst_settings(session)
-            # With TIMESTAMP_NTZ as the default type east of UTC, Delta 4.4 fails on any lower bound for a TIMESTAMP.
-            session.conf.unset("spark.sql.timestampType")
             session.conf.set("spark.sql.debug.maxToStringFields", "1000")
             session.conf.set("spark.sql.codegen.wholeStage", "true")
             session.conf.set("spark.sql.codegen.factoryMode", "FALLBACK")
