@@ -225,6 +225,9 @@ def shared_session_is_active(request: pytest.FixtureRequest) -> None:
     if "spark" in request.fixturenames and not CONNECT:
         session = request.getfixturevalue("spark")
         type(session)._activeSession = session
+        # The JVM parses declared types under the settings of its own active session. Reset that one after the test,
+        # because the next module's fixtures are built before this one.
+        request.addfinalizer(lambda: session._jsparkSession.setActiveSession(session._jsparkSession))
 
 
 @pytest.fixture(scope="session", autouse=True)
