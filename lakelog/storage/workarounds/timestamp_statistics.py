@@ -18,7 +18,7 @@ UNWRAP_CASTS = "org.apache.spark.sql.catalyst.optimizer.UnwrapCastInBinaryCompar
 
 
 def build_conf(session_values: Mapping[str, str | None]) -> dict[str, str]:
-    """Build the overrides for a session that has these values of `SETTINGS`. The user's excluded rules stay so."""
+    """Build the overrides for a session that has these values of `SETTINGS`. Keep the user's own exclusions."""
     if (session_values[TIMESTAMP_TYPE] or "").upper() != "TIMESTAMP_NTZ":
         return {}
     return {EXCLUDED_RULES: ",".join(filter(None, [session_values[EXCLUDED_RULES], UNWRAP_CASTS]))}
