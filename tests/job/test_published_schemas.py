@@ -103,7 +103,13 @@ def test_airflow_imports_the_dags(tmp_path: Path) -> None:
     home = {"AIRFLOW_HOME": str(tmp_path / "home"), "AIRFLOW__CORE__LOAD_EXAMPLES": "False"}
     answer = told("airflow", AIRFLOW, DAGS, str(JOBS / "airflow"), **home)
     assert answer["errors"] == {}
-    assert len(answer["dags"]) >= 4 and all(dag.startswith("lakelog_orders_") for dag in answer["dags"])
+    assert answer["dags"] == [
+        "lakelog_cluster_maintain",
+        "lakelog_cluster_run",
+        "lakelog_maintain",
+        "lakelog_restore",
+        "lakelog_run",
+    ]
     (tmp_path / "dags").mkdir()
     (tmp_path / "dags" / "wrong.py").write_text("from airflow.sdk import DAG\nimport nothing_of_this_name\n")
     assert len(told("airflow", AIRFLOW, DAGS, str(tmp_path / "dags"), **home)["errors"]) == 1
