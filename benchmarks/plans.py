@@ -81,6 +81,7 @@ CASES = {
     "many-repeated": Case(WITHOUT_VECTORS, 300_000, repeats_rows=True),
     "recent": Case(WITHOUT_VECTORS, 10_000, spread=50_000),
     "dense": Case(WITHOUT_VECTORS, 150_000, spread=300_000),
+    "large": Case(Table(10_000_000, has_vectors=True), 500_000),
     "most": Case(Table(300_000, has_vectors=True), 190_000),
 }
 PLAN_SIDES = (Side("auto", {}, {}), Side("plain", {"merge.plan": "plain"}, {}))
