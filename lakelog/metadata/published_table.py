@@ -9,6 +9,7 @@ from typing import TYPE_CHECKING, Any
 
 from lakelog.metadata.progress import Progress
 from lakelog.model.names import TableRef, to_local_path
+from lakelog.model.targets import CURRENT, HISTORY, TARGETS, Target
 from lakelog.model.topic_log import TopicLog
 from lakelog.storage.commits import get_commit_tag
 from lakelog.storage.location import resolve_local_path
@@ -16,14 +17,29 @@ from lakelog.storage.location import resolve_local_path
 if TYPE_CHECKING:
     from pyspark.sql import SparkSession
 
-SETTING = "publish.table"
+SETTING = CURRENT.setting
 # The table's name in the topic's directory, or its suffix in a catalog, under ``publish.table=true``.
-DEFAULT_NAME = "published"
+DEFAULT_NAME = CURRENT.directory
 
 
 def locate(log: TopicLog) -> TableRef | None:
-    """Return the topic's published table, which may not exist yet, or None if the topic is not published."""
-    return resolve(log.spark, log.root, log.name, log.config.text(SETTING))
+    """Return the published table of ``log.target``, which may not exist yet, or None if the topic has no such table."""
+    return resolve(log.spark, log.root, log.name, log.config.text(log.target.setting), log.target)
+
+
+def locate_history(log: TopicLog) -> TableRef | None:
+    """Return the topic's history table, which may not exist yet, or None if its history is not published."""
+    return locate(log.aim_at(HISTORY))
+
+
+def list_published(log: TopicLog) -> list[tuple[TopicLog, TableRef]]:
+    """List the tables that a topic publishes to, in the order of a publish. Each comes with the topic aimed at it."""
+    return [(aimed, table) for aimed in map(log.aim_at, TARGETS) if (table := locate(aimed))]
+
+
+def is_published(log: TopicLog) -> bool:
+    """Return whether the topic publishes its live rows, its history or both."""
+    return any(is_enabled(log.config.text(target.setting)) for target in TARGETS)
 
 
 def is_enabled(setting: str | bool) -> bool:
@@ -31,18 +47,20 @@ def is_enabled(setting: str | bool) -> bool:
     return str(setting).lower() not in ("", "false")
 
 
-def resolve(spark: SparkSession | None, root: str, topic: str, setting: str) -> TableRef | None:
-    """Return the table that a value of ``publish.table`` names for a topic."""
+def resolve(
+    spark: SparkSession | None, root: str, topic: str, setting: str, target: Target = CURRENT
+) -> TableRef | None:
+    """Return the table that a value of a target's setting, by default ``publish.table``, names for a topic."""
     if not is_enabled(setting):
         return None
-    beside = TableRef.of(root, topic, DEFAULT_NAME)
+    beside = TableRef.of(root, topic, target.directory if "/" in root else target.suffix)
     if setting == "true":
         return beside
     location = setting.replace("{topic}", topic)
     if "/" not in location:
         return TableRef(name=tuple(location.split(".")))
     path = location.rstrip("/")
-    if list_inner_parts(root, path)[1:] == [DEFAULT_NAME]:
+    if list_inner_parts(root, path)[1:] == [target.directory]:
         return TableRef(path=path)
     # The usual lock file would be two levels above the table, in a directory that is not lakelog's.
     local_root = resolve_local_path(spark, root) if "/" in root else None

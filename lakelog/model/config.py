@@ -31,6 +31,7 @@ KEPT_COLUMNS = "keep.columns"
 INSERT_ONLY_COLUMNS = "insert.only.columns"
 CHANGE_ONLY_COLUMNS = "change.only.columns"
 HISTORY_COLUMNS = "history.columns"
+HISTORY_TABLE = "publish.history.table"
 UNPUBLISHED_COLUMNS = "publish.exclude.columns"
 PUBLISHED_LAYOUT = "publish.layout"
 MERGE_PLAN = "merge.plan"
@@ -520,6 +521,14 @@ SETTINGS: Mapping[str, Setting] = {
             table=True,
         ),
         Setting(
+            HISTORY_TABLE,
+            "",
+            _parse_table,
+            "plain Delta table for the history (type 2), named like publish.table; implies history.keep; true ="
+            " TOPIC/history under a path, or TOPIC_periods in a catalog; blank or false = none",
+            table=True,
+        ),
+        Setting(
             "publish.time.column",
             "",
             _parse_column,
@@ -647,6 +656,11 @@ class TopicConfig:
             unversioned = "win_by_offset" if self.text("compaction.strategy") == "column" else "lose"
             self._effective["tombstone.unversioned"] = EffectiveSetting(
                 "tombstone.unversioned", unversioned, "default", SETTINGS["tombstone.unversioned"].description
+            )
+        # The published history is computed from the log, so the cleaner must leave the log alone.
+        if self.text(HISTORY_TABLE) not in ("", "false") and not self.flag("history.keep"):
+            self._effective["history.keep"] = EffectiveSetting(
+                "history.keep", True, self._effective[HISTORY_TABLE].origin, SETTINGS["history.keep"].description
             )
 
     def text(self, name: str) -> str:

@@ -3,13 +3,14 @@
 from __future__ import annotations
 
 from collections.abc import Mapping
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 from typing import TYPE_CHECKING
 
 from lakelog.model.config import TopicConfig
 from lakelog.model.names import TableRef
 from lakelog.model.ordering import OrderingRule
 from lakelog.model.records import Types
+from lakelog.model.targets import CURRENT, Target
 
 if TYPE_CHECKING:
     from pyspark.sql import SparkSession
@@ -20,6 +21,7 @@ class TopicLog:
     """A topic's identity, session, tables, types and configuration. ``table`` is the log (bronze).
 
     Internal functions take it as ``log``, often with ``now``, the time of the operation in epoch milliseconds.
+    ``target`` says which of the topic's published tables the functions in `lakelog.publishing` work on.
     """
 
     name: str
@@ -33,6 +35,11 @@ class TopicLog:
     config: TopicConfig
     rule: OrderingRule
     comments: Mapping[str, str] = field(default_factory=dict, compare=False)
+    target: Target = CURRENT
+
+    def aim_at(self, target: Target) -> TopicLog:
+        """Return the same topic with another target."""
+        return self if target == self.target else replace(self, target=target)
 
     @property
     def quarantine(self) -> TableRef:
