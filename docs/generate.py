@@ -60,7 +60,8 @@ and for a topic from `topic create` or a section that you write in `lakelog.toml
 SETTING_GROUPS = {
     "Common settings": ("publish.table", "unknown.columns", "deletion.vectors", "history.keep", "max.staleness.ms"),
     "Ordering and deletes": ("compaction.", "tombstone."),
-    "Columns": ("inferred.", "column.", "keep.", "insert.", "change.only.", "history.columns"),
+    "Columns": ("inferred.", "column.", "keep.", "insert.", "change.only."),
+    "History": ("history.",),
     "Loading": (
         "input.",
         "sync.",

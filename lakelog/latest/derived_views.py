@@ -12,7 +12,7 @@ from __future__ import annotations
 from typing import TYPE_CHECKING
 
 from lakelog.errors import Damaged
-from lakelog.latest import fresh, history, views
+from lakelog.latest import fresh, history, history_columns, views
 from lakelog.metadata.control_rows import CONTROL_BUCKET
 from lakelog.metadata.progress import read_progress
 from lakelog.model.column_settings import select_columns
@@ -28,7 +28,7 @@ if TYPE_CHECKING:
     from pyspark.sql import SparkSession
 
 # The settings that the definitions depend on.
-SETTINGS = frozenset({*RULE_SETTINGS, "quality.suites", "history.keep", HISTORY_COLUMNS})
+SETTINGS = frozenset({*RULE_SETTINGS, "quality.suites", "history.keep", HISTORY_COLUMNS, *history_columns.SETTINGS})
 # Every release has had this in both queries, so it identifies a view from before `catalog_views.MARK`.
 OFFSETS_BY_PARTITION = "map_from_entries(collect_list(struct(`partition`, `offset`)))"
 

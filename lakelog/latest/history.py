@@ -1,4 +1,7 @@
-"""History (slowly changing dimension, type 2): each key's successive values, computed from the log."""
+"""History (slowly changing dimension, type 2): each key's successive values, computed from the log.
+
+A key's periods depend only on its own records, so the history of some keys needs no others.
+"""
 
 # The queries interpolate only numbers and quoted names.
 # ruff: noqa: S608
@@ -8,29 +11,19 @@ from __future__ import annotations
 from typing import Any
 
 from lakelog.errors import IncompleteHistoryWarning
+from lakelog.latest import history_columns
 from lakelog.latest.delete_times import find_time_column
 from lakelog.latest.fresh import TopicState, build_records_sql, build_stored_sql
 from lakelog.latest.ordering_sql import build_below_offsets_sql, build_intervals_sql
+from lakelog.latest.period_ids import build_period_id_sql
 from lakelog.latest.views import build_select_list
 from lakelog.model.column_settings import select_columns
 from lakelog.model.config import HISTORY_COLUMNS
 from lakelog.model.derived import HAS_DERIVED_VERSION
 from lakelog.model.equality import build_comparable_sql
 from lakelog.model.names import quote_identifier
-from lakelog.model.records import Types, list_flat_columns
 from lakelog.model.topic_log import TopicLog
 from lakelog.model.warning import warn
-
-
-def name_interval_columns(types: Types) -> dict[str, str]:
-    """Name the result's interval columns. A name that the topic already uses gets another leading underscore."""
-    taken = {name.lower() for name, _, _ in list_flat_columns(types.key, types.value)}
-    names = {}
-    for column in ("valid_from", "valid_to", "is_current"):
-        names[column] = f"_{column}"
-        while names[column] in taken:
-            names[column] = f"_{names[column]}"
-    return names
 
 
 def find_removed_ranges(state: TopicState) -> dict[int, int]:
@@ -60,14 +53,22 @@ def build_history_sql(
     log: TopicLog, state: TopicState, *, fresh: bool = False, where: str = "true", ordered: bool = False
 ) -> str:
     """Build the Spark query for the history of the keys that match ``where``. ``fresh`` includes unmerged records."""
+    query = build_flat_intervals_sql(log, build_history_records_sql(log, state, fresh=fresh, where=where))
+    return f"{query} ORDER BY intervals.key, intervals.`partition`, intervals.place" if ordered else query
+
+
+def build_history_records_sql(log: TopicLog, state: TopicState, *, fresh: bool = False, where: str = "true") -> str:
+    """Build the Spark query for the records from which `build_history_sql` computes. They have `fresh.COLUMNS`.
+
+    The progress in ``state`` may be that of an earlier version of the latest table.
+    """
     records = f"{build_records_sql(log, state.end.version)} AND {where}"
     if state.tail_starts and not fresh:
         records += f" AND {build_below_offsets_sql(state.progress.next)}"
     if find_removed_ranges(state) and not state.progress.empty:
         # The latest table may have the only copy of a current row. Any other row counts as a redelivery.
         records += f" UNION ALL {build_stored_sql(log, state.progress.version)} AND {where}"
-    query = build_flat_intervals_sql(log, records)
-    return f"{query} ORDER BY intervals.key, intervals.`partition`, intervals.place" if ordered else query
+    return records
 
 
 def build_flat_intervals_sql(log: TopicLog, records: str) -> str:
@@ -87,9 +88,15 @@ def build_flat_intervals_sql(log: TopicLog, records: str) -> str:
         tracked=f"struct({', '.join(tracked)})" if tracked else None,
         times=time_column.spark_times if time_column else None,
     )
-    computed = {}
+    start = "valid_from"
+    end = "valid_to"
     if time_column:
-        computed["valid_from"] = f"coalesce({time_column.build_version_sql('start_micros')}, valid_from)"
-        computed["valid_to"] = f"coalesce({time_column.build_version_sql('end_micros')}, valid_to)"
-    bounds = [f"{computed.get(column, column)} AS {name}" for column, name in name_interval_columns(log.types).items()]
-    return f"SELECT {', '.join([*build_select_list(log.types), *bounds])} FROM ({intervals}) AS intervals"
+        start = f"coalesce({time_column.build_version_sql('start_micros')}, valid_from)"
+        end = f"coalesce({time_column.build_version_sql('end_micros')}, valid_to)"
+    values = [start, end, "is_current"]
+    if history_columns.has_period_id(log.config):
+        key_type = history_columns.to_delta_type(log.types.key)
+        values.append(build_period_id_sql(key_type, start, history_columns.find_bound_type(log)))
+    names = history_columns.name_period_columns(log)
+    added = [f"{value} AS {quote_identifier(name)}" for value, name in zip(values, names, strict=False)]
+    return f"SELECT {', '.join([*build_select_list(log.types), *added])} FROM ({intervals}) AS intervals"

@@ -14,7 +14,7 @@ from dataclasses import dataclass, replace
 from functools import cached_property, reduce
 from typing import TYPE_CHECKING, cast
 
-from lakelog.latest import history, ordering_sql
+from lakelog.latest import history, history_columns, ordering_sql
 from lakelog.latest.delete_times import find_time_column
 from lakelog.latest.fresh import TopicState
 from lakelog.latest.key_filter import MAX_KEYS, KeyFilter
@@ -89,7 +89,7 @@ class NativeReader:
     def read_history(self, get_state: Callable[[], TopicState], *, fresh: bool = False) -> Rows:
         """Return the rows of `history.build_history_sql`, in order. The records are held in memory."""
         position = "version" if self.log.rule.versioned else "offset"
-        names = list(history.name_interval_columns(self.log.types).values())
+        names = list(history_columns.name_period_columns(self.log)[:3])
 
         reader = replace(self, with_headers=self.log.rule.versioned)
         is_derived = HAS_DERIVED_VERSION if reader.with_headers else "false"

@@ -14,7 +14,7 @@ from dataclasses import dataclass
 from typing import Any
 
 from lakelog.errors import InvalidConfig
-from lakelog.model import input_settings
+from lakelog.model import history_settings, input_settings
 from lakelog.model.hints import copy_hint
 from lakelog.model.names import resolve_folder, resolve_root
 
@@ -316,7 +316,26 @@ SETTINGS: Mapping[str, Setting] = {
             "",
             str,
             "value columns whose changes start a new period in the history; other columns show their last value in"
-            " the period; blank = all",
+            " the period; blank = all; `*,-NAME` = all except each `-NAME`, also new ones",
+        ),
+        Setting(
+            history_settings.TIME,
+            False,
+            _parse_boolean,
+            "bound the history's periods by times, also if the records are not ordered by one: the date of a record's"
+            " file, or else its timestamp",
+        ),
+        Setting(
+            history_settings.NAMES,
+            "",
+            history_settings.normalize_names,
+            "other names for the columns that the history adds, as in _valid_from=start_at,_valid_to=end_at",
+        ),
+        Setting(
+            history_settings.OPEN_END,
+            "",
+            history_settings.normalize_open_end,
+            "the end of a current period in the history, such as 9999-12-31; blank = NULL",
         ),
         Setting(
             "delete.retention.ms",
