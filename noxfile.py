@@ -14,6 +14,7 @@ from lakelog.storage.versions import TESTED_VERSIONS
 # The class archive takes longer to build than it saves in one run.
 ENVIRONMENT = {"LAKELOG_CLASS_ARCHIVE": "0"}
 (AUTOCDC_VERSIONS,) = (pair for pair in TESTED_VERSIONS if pair[0].startswith("4.2."))
+(HISTORY_VERSIONS,) = (pair for pair in TESTED_VERSIONS if pair[0].startswith("4.3."))
 COMET = "org.apache.datafusion:comet-spark-spark4.1_2.13:1.2.0"
 
 
@@ -22,8 +23,8 @@ COMET = "org.apache.datafusion:comet-spark-spark4.1_2.13:1.2.0"
 def versions(session: nox.Session, spark: str, delta: str) -> None:
     """Install the cluster extras beside an existing Spark, and run the self-test. Arguments go to `lakelog doctor`.
 
-    A fallback to a plain plan fails the session. On Spark 4.2, also compare lakelog's rows with those of AUTO CDC. On
-    the newest pair, also compare a large topic with DuckDB.
+    A fallback to a plain plan fails the session. On Spark 4.2, also compare lakelog's rows with those of AUTO CDC, and
+    on Spark 4.3 its history. On the newest pair, also compare a large topic with DuckDB.
     """
     session.install("--no-compile", f"pyspark=={spark}", f"delta-spark=={delta}")
     session.install("--no-compile", "-e", ".[cluster,native,avro,quality]")
@@ -41,6 +42,9 @@ def versions(session: nox.Session, spark: str, delta: str) -> None:
     if (spark, delta) == AUTOCDC_VERSIONS:
         session.install("--no-compile", "pytest")
         session.run("python", "-m", "tests.compatibility.autocdc", env=ENVIRONMENT)
+    if (spark, delta) == HISTORY_VERSIONS:
+        session.install("--no-compile", "psutil", "pytest")
+        session.run("python", "-m", "tests.compatibility.autocdc_history", env=ENVIRONMENT)
 
 
 @nox.session
@@ -60,6 +64,14 @@ def autocdc(session: nox.Session) -> None:
     spark, delta = AUTOCDC_VERSIONS
     session.install(f"pyspark=={spark}", f"delta-spark=={delta}", "psutil", "pytest", "-e", ".[cluster,native]")
     session.run("python", "-m", "benchmarks", "autocdc", *session.posargs)
+
+
+@nox.session(default=False)
+def history(session: nox.Session) -> None:
+    """Run the benchmark against AUTO CDC's type 2 on Spark 4.3. Arguments go to `python -m benchmarks history`."""
+    spark, delta = HISTORY_VERSIONS
+    session.install(f"pyspark=={spark}", f"delta-spark=={delta}", "psutil", "pytest", "-e", ".[cluster,native]")
+    session.run("python", "-m", "benchmarks", "history", *session.posargs)
 
 
 @nox.session(python=["3.10", "3.14"])

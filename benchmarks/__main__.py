@@ -9,6 +9,7 @@ from pathlib import Path
 
 from benchmarks import (
     autocdc,
+    autocdc_history,
     backlog,
     continuous,
     erasure,
@@ -42,6 +43,7 @@ def main() -> None:
             "remote",
             "warm",
             "autocdc",
+            "history",
             "shortcuts",
             "plans",
             "backlog",
@@ -88,7 +90,12 @@ def main() -> None:
     peer.add_argument("--changes", type=int, default=10_000, help="changes in each file (default 10000)")
     peer.add_argument("--large", action="store_true", help="500,000 changes into 10 million keys, with an 8 GB heap")
     peer.add_argument("--deletion-vectors", action="store_true", help="in the table that readers query, on every side")
-    peer.add_argument("--sides", default=",".join(autocdc.SIDES), help="default %(default)s")
+    peer.add_argument("--sides", help=f"of {', '.join(autocdc.SIDES)} (default: all)")
+    periods = parser.add_argument_group(
+        "history (not part of all; needs Spark 4.3; also takes --rows, --changes, --deletion-vectors and --sides)",
+        f"Its sides are {', '.join(autocdc_history.SIDES)}.",
+    )
+    periods.add_argument("--loads", type=int, default=0, help="measure again after this many more loads (default 0)")
     paths = parser.add_argument_group("shortcuts (not part of all)")
     paths.add_argument("--workloads", default=",".join(shortcuts.WORKLOADS), help="default %(default)s")
     statements = parser.add_argument_group("plans (not part of all)")
@@ -152,9 +159,19 @@ def main() -> None:
     if options.what == "autocdc":
         case = autocdc.LARGE if options.large else autocdc.Case(options.rows, options.changes)
         with ProcessPoolExecutor(1, multiprocessing.get_context("spawn")) as pool:
-            pool.submit(
-                autocdc.main, case, options.sides.split(","), options.repeats or 5, has_vectors=options.deletion_vectors
-            ).result()
+            sides = options.sides.split(",") if options.sides else list(autocdc.SIDES)
+            pool.submit(autocdc.main, case, sides, options.repeats or 5, has_vectors=options.deletion_vectors).result()
+    if options.what == "history":
+        plan = autocdc_history.Plan(
+            keys=options.rows,
+            changes=options.changes,
+            sides=options.sides.split(",") if options.sides else list(autocdc_history.SIDES),
+            repeats=options.repeats or 3,
+            loads=options.loads,
+            has_vectors=options.deletion_vectors,
+        )
+        with ProcessPoolExecutor(1, multiprocessing.get_context("spawn")) as pool:
+            pool.submit(autocdc_history.main, plan).result()
     if options.what == "shortcuts":
         shortcuts.main(options.workloads.split(","), options.repeats or 3)
     if options.what == "plans":

@@ -9,10 +9,12 @@ from __future__ import annotations
 import statistics
 import sys
 import tempfile
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Callable, Iterable, Mapping, Sequence
 from functools import partial
 from pathlib import Path
 from typing import NamedTuple
+
+import pyarrow as pa
 
 from benchmarks.autocdc_files import generate_files, write_next_file
 from benchmarks.autocdc_sides import UNPUBLISHED, AutoCdc, Bare, Lakelog, Script, Side, count_differences, start_session
@@ -54,10 +56,10 @@ def measure_file(side: Side, file: Path, warehouse: Path) -> Cost:
     return {**metrics, "jobs": scheduler.numTotalJobs() - jobs}
 
 
-def take_turns(sides: Mapping[str, Side], case: Case, *, repeats: int, inbox: Path) -> list[dict[str, Cost]]:
-    """Give each side the first load and ``repeats`` files of changes. Return the sides' costs for each file."""
+def take_turns(sides: Mapping[str, Side], files: Iterable[pa.Table], inbox: Path) -> list[dict[str, Cost]]:
+    """Give each side one file after another. Return the sides' costs for each file."""
     costs = []
-    for number, rows in enumerate(generate_files(case.keys, case.changes, 1 + repeats)):
+    for number, rows in enumerate(files):
         file = write_next_file(inbox, rows)
         # Java is still compiling one side's code when the next starts, so the order alternates.
         order = list(sides)[::-1] if number % 2 else list(sides)
@@ -91,9 +93,9 @@ def main(case: Case, names: Sequence[str], repeats: int, *, has_vectors: bool = 
                 for name in dict.fromkeys([PEER, *names])
             }
 
-        take_turns(create_sides("warm"), WARM_UP, repeats=1, inbox=folder / "warm")
+        take_turns(create_sides("warm"), generate_files(WARM_UP.keys, WARM_UP.changes, 2), folder / "warm")
         sides = create_sides("measured")
-        first, *later = take_turns(sides, case, repeats=repeats, inbox=folder / "in")
+        first, *later = take_turns(sides, generate_files(case.keys, case.changes, 1 + repeats), folder / "in")
         expected = sides.pop(PEER).read()
         differences = {name: count_differences(side.read(), expected) for name, side in sides.items()}
         spark.stop()

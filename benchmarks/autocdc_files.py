@@ -16,6 +16,8 @@ LATE_SHARE = 0.4
 DELETE_SHARE = 0.2
 REPEATED_SHARE = 0.02
 TEXT_BYTES = 16
+# The time of version 0, in seconds since 1970.
+FIRST_SECOND = 1_500_000_000
 
 
 class Change(NamedTuple):
@@ -30,7 +32,18 @@ class Change(NamedTuple):
 
 def deliver(folder: Path, changes: Iterable[Change]) -> Path:
     """Write changes as the next file of a directory."""
-    return write_next_file(folder, pa.Table.from_pylist([change._asdict() for change in changes], FILE_SCHEMA))
+    return write_next_file(folder, to_table(changes))
+
+
+def to_table(changes: Iterable[Change]) -> pa.Table:
+    """Convert changes to the rows of a file."""
+    return pa.Table.from_pylist([change._asdict() for change in changes], FILE_SCHEMA)
+
+
+def date_versions(rows: pa.Table) -> pa.Table:
+    """Replace each version by a time, like that of a column ``updated_at``. A step is a millisecond."""
+    micros = (FIRST_SECOND * 1000 + rows["version"].to_numpy()) * 1000
+    return rows.set_column(rows.column_names.index("version"), "version", pa.array(micros, pa.timestamp("us", "UTC")))
 
 
 def write_next_file(folder: Path, rows: pa.Table) -> Path:

@@ -9,6 +9,7 @@ from collections.abc import Mapping
 from pathlib import Path
 
 import pyspark
+from pyspark.sql import DataFrame, functions
 
 from benchmarks.script import start_stock_session
 from lakelog import Lake, Topic
@@ -18,15 +19,20 @@ from lakelog.storage.versions import parse_series
 
 # The classes of AUTO CDC are internal to Spark, so another series may have other ones.
 SPARK_SERIES = (4, 2)
+HISTORY_SERIES = (4, 3)
 COLUMNS = ("id", "note", "amount", "version")
 IS_DELETE = "op = 'D'"
 UNPUBLISHED = {"publish.table": False}
 
 
-def start_session(folder: Path, more: Mapping[str, str] | None = None):
-    """Start the session that the sides share, with the settings in ``more``, or exit if this Spark lacks AUTO CDC."""
-    if parse_series(pyspark.__version__) != SPARK_SERIES:
-        raise SystemExit(f"This needs Spark 4.2, not {pyspark.__version__}. Run `nox -s autocdc`, which installs it.")
+def start_session(folder: Path, more: Mapping[str, str] | None = None, *, series: tuple[int, int] = SPARK_SERIES):
+    """Start the session that the sides share, with the settings in ``more``, or exit if Spark is of another series."""
+    if parse_series(pyspark.__version__) != series:
+        session = "history" if series == HISTORY_SERIES else "autocdc"
+        raise SystemExit(
+            f"This needs Spark {series[0]}.{series[1]}, not {pyspark.__version__}. Run `nox -s {session}`, which"
+            " installs it."
+        )
     os.environ.setdefault("PYSPARK_PYTHON", sys.executable)
     return start_stock_session(
         {
@@ -106,29 +112,48 @@ class AutoCdc(Side):
 
     def _create_flow(self, changes):
         """Create the target and the table of deleted keys, as a pipeline does, and return their handler."""
-        from pyspark.sql import DataFrame, functions
-
-        jvm = self.spark._jvm
-        autocdc = jvm.org.apache.spark.sql.pipelines.autocdc
-
-        def select(column: str):
-            return jvm.PythonUtils.toSeq([autocdc.UnqualifiedColumnName(column)])
-
-        arguments = autocdc.ChangeArgs(
-            select("id"),
-            functions.col("version")._jc,
-            getattr(getattr(autocdc, "ScdType$Type1$"), "MODULE$"),
-            jvm.scala.Some(functions.expr(IS_DELETE)._jc),
-            jvm.scala.Some(getattr(autocdc, "ColumnSelection$ExcludeColumns")(select("op"))),
-        )
-        processor = autocdc.Scd1BatchProcessor(arguments, jvm.org.apache.spark.sql.types.DataTypes.LongType)
+        processor = self._classes.Scd1BatchProcessor(self._build_arguments("Type1"), self._get_sequence_type(changes))
         empty = DataFrame(processor.extendMicrobatchRowsWithCdcMetadata(changes._jdf), self.spark).limit(0)
         (metadata,) = set(empty.columns) - set(changes.columns)
-        deleted = f"{self.schema}.deleted"
-        empty.select("id", metadata).write.format("delta").saveAsTable(deleted)
-        self.create_table(empty.select(*COLUMNS, metadata))
+        identifiers = self._create_tables(empty.select("id", metadata), empty.select(*COLUMNS, metadata))
+        return self._classes.Scd1ForeachBatchHandler(processor, *identifiers)
+
+    @property
+    def _classes(self):
+        return self.spark._jvm.org.apache.spark.sql.pipelines.autocdc
+
+    def _get_scala_object(self, name: str):
+        return getattr(getattr(self._classes, f"{name}$"), "MODULE$")
+
+    def _get_sequence_type(self, changes):
+        return changes._jdf.schema().apply("version").dataType()
+
+    def _list_columns(self, *names: str):
+        return self.spark._jvm.PythonUtils.toSeq([self._classes.UnqualifiedColumnName(name) for name in names])
+
+    def _select_columns(self, kind: str, *names: str):
+        """Build the optional argument that includes or excludes some columns."""
+        selection = getattr(self._classes, f"ColumnSelection${kind}Columns")(self._list_columns(*names))
+        return self.spark._jvm.scala.Some(selection)
+
+    def _build_arguments(self, scd_type: str, *more):
+        """Describe the flow: its key, its sequence, its type, its deletes and the columns that it stores."""
+        return self._classes.ChangeArgs(
+            self._list_columns("id"),
+            functions.col("version")._jc,
+            self._get_scala_object(f"ScdType${scd_type}"),
+            self.spark._jvm.scala.Some(functions.expr(IS_DELETE)._jc),
+            self._select_columns("Exclude", "op"),
+            *more,
+        )
+
+    def _create_tables(self, auxiliary, target) -> list:
+        """Create the flow's own table and its target from two empty frames, and return their identifiers."""
+        name = f"{self.schema}.auxiliary"
+        auxiliary.write.format("delta").saveAsTable(name)
+        self.create_table(target)
         identify = self.spark._jsparkSession.sessionState().sqlParser().parseTableIdentifier
-        return autocdc.Scd1ForeachBatchHandler(processor, identify(deleted), identify(self.table))
+        return [identify(name), identify(self.table)]
 
 
 class Lakelog(Side):
@@ -138,7 +163,7 @@ class Lakelog(Side):
         self, spark, schema: str, settings: Mapping[str, object] | None = None, *, has_vectors: bool = False
     ) -> None:
         super().__init__(spark, schema, has_vectors=has_vectors)
-        self._settings = settings
+        self._options: dict[str, object] = {"settings": settings}
         self._config = None
 
     @property
@@ -157,7 +182,7 @@ class Lakelog(Side):
                 order_by="version",
                 delete_when=IS_DELETE,
                 deletion_vectors=self.has_vectors,
-                settings=self._settings,
+                **self._options,
             )
         (run,) = lake.run(self._config)
         if run.published:
