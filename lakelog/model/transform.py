@@ -86,6 +86,8 @@ class Deliveries:
         max_rows: Read only a sample of this size.
         as_tombstones: Only the keys of the messages are wanted, so each that identifies a row counts as a tombstone.
         keep_rows: Selects the rows of the result that are to be appended.
+        keeps_keys: Removed rows bypass the function, so it must leave the key unchanged.
+        removed: The columns of such rows from which the key is computed. They belong to the delivery ``name``.
     """
 
     records: Any
@@ -96,6 +98,8 @@ class Deliveries:
     max_rows: int | None = None
     as_tombstones: bool = False
     keep_rows: Function | None = None
+    keeps_keys: bool = False
+    removed: DataFrame | None = None
 
 
 def unwrap_function(function: Any) -> Any:

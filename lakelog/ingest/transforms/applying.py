@@ -14,7 +14,7 @@ from lakelog.ingest.inputs.unordered import assign_blocks
 from lakelog.ingest.limits import MAX_RECORD_BYTES, check_schema
 from lakelog.ingest.options import ValueFormats
 from lakelog.ingest.request import RecordSource
-from lakelog.ingest.transforms import calls, positions
+from lakelog.ingest.transforms import calls, positions, removed_keys
 from lakelog.ingest.transforms.delete_markers import describe_dropped_deletes, sum_with_markers
 from lakelog.ingest.transforms.failures import translate_evaluation_errors
 from lakelog.ingest.transforms.typed_rows import TypedRows, read_typed_rows
@@ -98,8 +98,12 @@ def open_records(
     rows = result.rows
     if origin.offsets:
         rows = positions.restore_messages(rows, typed.tombstones, key)
+    if records.keeps_keys:
+        removed_keys.require_same_keys(records.transform, typed.valid, rows, options.mapping, types)
     if records.keep_rows is not None:
         rows = records.keep_rows(rows)
+    if records.removed is not None:
+        rows = removed_keys.add_tombstones(rows, records.removed, records.name)
     if typed.invalid is not None:
         rows = rows.unionByName(typed.invalid, allowMissingColumns=True)
     if origin.offsets:

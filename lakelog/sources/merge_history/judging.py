@@ -139,7 +139,7 @@ class _Judge:
         if not self._rules.deletes_absent_keys:
             raise _Unapplied(
                 f"lakelog keeps a key that the source lacks. To delete it, use {name_option('sync')} for files, or"
-                " removed_rows=delete for a Delta table without a transform."
+                " removed_rows=delete for a Delta table."
             )
         if clause.condition is not None:
             raise _Unapplied("lakelog deletes every key that the source lacks, whatever its row contains.")

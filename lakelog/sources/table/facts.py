@@ -14,7 +14,7 @@ from typing import TYPE_CHECKING
 from lakelog.ingest.inputs.mapping import translate_mapping_errors
 from lakelog.log.loads import Appends
 from lakelog.metadata.commit_effects import read_effect
-from lakelog.sources.table import changes, versions
+from lakelog.sources.table import changes, input_keys, versions
 from lakelog.sources.table.appends import extend_columns, find_schema_version
 from lakelog.sources.table.changes import select_new_rows
 from lakelog.sources.table.commits import Commit, Kind, read_commits
@@ -69,7 +69,11 @@ class VersionFacts(Facts):
     def has_repeated_keys(self, version: int) -> bool:
         has_any = False
         with versions.tolerate_expiry(self._source.ref, f"look for repeated keys in version {version}"):
-            has_any = changes.has_repeated_keys(self.read_table(version), self._topic.types, self._source.mapping)
+            rows = self.read_table(version)
+            if self._source.transform:
+                has_any = input_keys.has_repeated_keys(rows, self._topic.types, self._source)
+            else:
+                has_any = changes.has_repeated_keys(rows, self._topic.types, self._source.mapping)
         return has_any
 
     def removes_rows(self, span: Span) -> bool:
@@ -105,6 +109,9 @@ class VersionFacts(Facts):
             return 0 if tombstones is None else tombstones.count()
 
     def count_outdated_keys(self, span: Span) -> int:
+        if self._source.transform:
+            # Only the function could tell which removed row the topic's row was made of.
+            return 0
         table = self._read_pinned(span.after)
         return changes.count_outdated_keys(self._topic._context, self.read_changes(span), table, self._source.mapping)
 
@@ -173,7 +180,10 @@ class VersionFacts(Facts):
 
     def _find_tombstones_once(self, span: Span) -> DataFrame | None:
         found = self.read_changes(span)
-        return changes.find_tombstones(found, self._read_pinned(span.after), self._topic.types, self._source.mapping)
+        table = self._read_pinned(span.after)
+        if self._source.transform:
+            return input_keys.find_removed_keys(found, table, self._topic.types, self._source)
+        return changes.find_tombstones(found, table, self._topic.types, self._source.mapping)
 
     def _read_batch(self, version: int, table: DataFrame) -> DataFrame:
         """Return the rows that were loaded for a version, with the columns of ``table``."""

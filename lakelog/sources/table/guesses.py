@@ -52,7 +52,7 @@ def needs_confirmation(source: TableSettings, properties: Mapping[str, str]) -> 
 def find_due_warning(source: TableSettings, properties: Mapping[str, str], warned: Collection[str]) -> str | None:
     """Return what the source has to warn of when it next happens, given what it has ``warned`` of."""
     origin = find_origin(source, properties)
-    # A source with a transform has no other value to choose.
+    # With a transform, no setup chooses ``delete`` by itself.
     if origin == CONFIRMED or source.transform is not None:
         return None
     due = DELETED_KEYS

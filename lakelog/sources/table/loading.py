@@ -7,6 +7,7 @@ from dataclasses import replace
 from typing import TYPE_CHECKING
 
 from lakelog.errors import LakelogError
+from lakelog.model.mapping import RowMapping
 from lakelog.model.results import Appended, Taken, TakenBatch
 from lakelog.sources.append import try_append, try_record
 from lakelog.sources.files import bad_files
@@ -118,11 +119,15 @@ class _Loader:
         token = build_token(source, self._position, self.consumed, plan.versions, warned=warned)
         if records.rows is None:
             result = try_record(self._topic, replace(token, paths=(), own_tokens=()), self._position.epoch)
+        elif records.is_final:
+            plain = replace(source, transform=None, mapping=RowMapping())
+            rows = name_versions(records.rows, plain, plan.versions, ())
+            result = try_append(self._topic, rows, token, self._position.epoch)
         else:
             rows = name_versions(records.rows, source, plan.versions, self._topic.rule.columns)
             result = try_append(
                 self._topic,
-                self._reader.deliver(rows, plan.versions),
+                self._reader.deliver(rows, records),
                 token,
                 self._position.epoch,
                 **source.mapping.arguments(),

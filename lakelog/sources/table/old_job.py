@@ -114,10 +114,11 @@ def explain_removed_keys(topic: Topic, source: TableSettings, table: TableRef, d
         return []
     removed = f"{format_count(count, 'key')} that {source} no longer has"
     restart = f"start the trial again with {spell_option('replace')} and"
-    if source.transform is not None:
+    if keeps_keys and source.transform is not None:
         return [
             f"{table} lacks {removed}, or that its transform now drops. With a transform, the topic keeps such keys. If"
-            " the old job deletes them, have the source mark its deletes for delete_when."
+            f" the old job deletes the keys that leave the source, {restart} {spell_choice(DELETE)}. Otherwise have the"
+            " source mark its deletes for delete_when."
         ]
     if keeps_keys:
         return [

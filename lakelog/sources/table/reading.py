@@ -9,6 +9,7 @@ from dataclasses import dataclass
 from typing import TYPE_CHECKING, Any, NamedTuple
 
 from lakelog.errors import LakelogError, NotFound, Refused
+from lakelog.sources.table import input_keys
 from lakelog.sources.table.appends import VERSION, list_file_names, read_appends
 from lakelog.sources.table.changes import build_records, drop_erased, select_new_rows
 from lakelog.sources.table.facts import VersionFacts
@@ -17,7 +18,7 @@ from lakelog.sources.table.planning.restores import Restore
 from lakelog.sources.table.planning.versions import VersionPlanner
 from lakelog.sources.table.position import TablePosition, advise_reload
 from lakelog.sources.table.reverted import drop_reverted_events
-from lakelog.sources.table.settings import TableSettings
+from lakelog.sources.table.settings import DELETE, TableSettings
 from lakelog.storage import change_feed, history, tables
 from lakelog.storage.errors import find_missing_file
 
@@ -28,10 +29,18 @@ if TYPE_CHECKING:
 
 
 class Records(NamedTuple):
-    """A plan, and its records. These are None if no row changed, which unlike an empty batch cannot fail a suite."""
+    """A plan, and its records.
+
+    Attributes:
+        rows: None if no row changed, which unlike an empty batch cannot fail a suite.
+        removed: The key columns of the removed rows, which bypass the source's transform.
+        is_final: The ``rows`` are tombstones for the topic. Neither the transform nor the mapping applies to them.
+    """
 
     plan: Plan
     rows: DataFrame | None = None
+    removed: DataFrame | None = None
+    is_final: bool = False
 
 
 @dataclass(frozen=True)
@@ -66,23 +75,42 @@ class VersionReader:
             try:
                 with change_feed.translate_missing_files(self.source.ref):
                     plan = planner.plan()
-                rows = self._read(plan, facts, settings)
+                if plan.has_tombstones and self.source.transform is not None:
+                    records = self._read_around_transform(plan, facts)
+                else:
+                    records = Records(plan, self._read(plan, facts, settings))
             except NotFound as error:
                 raise _build_expired_error(self.topic, self.source, versions[0], error.problem) from error
             with _translate_expired_files(self.topic, self.source, plan.versions[-1]):
-                yield Records(plan, rows)
+                yield records
 
-    def deliver(self, rows: DataFrame, versions: Sequence[int]) -> Any:
-        """Return the named rows of some versions as an append takes them."""
+    def deliver(self, rows: DataFrame, records: Records) -> Any:
+        """Return the named rows of some records as an append takes them."""
         source = self.source
+        versions = records.plan.versions
+        keeps_keys = source.removed_rows == DELETE
         if source.transform is None or len(versions) > 1:
-            return source.deliver(rows, may_split=True)
+            return source.deliver(rows, may_split=True, keeps_keys=keeps_keys)
         (version,) = versions
         keep_rows = None
         is_reload = version in self.position.rewrites and source.reload_without_feed
+        # The reload of a table of current rows is named after the newest version, which may be an append.
+        is_reload |= records.plan.span is not None and records.plan.span.drops_erased
         if not self.position.is_whole_read(version) and (is_reload or self.position.commits[version].is_overwrite):
             keep_rows = functools.partial(drop_erased, self.topic._context, mapping=source.mapping)
-        return source.deliver(rows, name=source.name_version(version), keep_rows=keep_rows)
+        name = source.name_version(version)
+        return source.deliver(rows, name=name, keep_rows=keep_rows, keeps_keys=keeps_keys, removed=records.removed)
+
+    def _read_around_transform(self, plan: Plan, facts: VersionFacts) -> Records:
+        """Keep the removed keys apart. The function is not called for nothing, which many functions do not expect."""
+        assert plan.span is not None
+        with change_feed.translate_missing_files(self.source.ref):
+            added = facts.read_changes(plan.span).added
+            removed = facts.find_tombstones(plan.span)
+            assert removed is not None
+            if added.isEmpty():
+                return Records(plan, input_keys.build_tombstones(removed, self.topic.types), is_final=True)
+        return Records(plan, added, input_keys.select_inputs(removed))
 
     def _read(self, plan: Plan, facts: VersionFacts, settings: contextlib.ExitStack) -> DataFrame | None:
         if plan.rows is Rows.NONE:

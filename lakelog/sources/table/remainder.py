@@ -40,7 +40,7 @@ RECENT_COMMITS = 20
 
 
 def find_table_remainder(topic: Topic, source: TableSettings) -> Remainder:
-    """Offer the table's rows. Only a table of events can lose a row without deleting its key."""
+    """Offer the table's rows. Only a table of events, or a transform, can lose a row without deleting its key."""
     skipped, warnings = list_reverted_versions(topic, source, read_skipped(topic._context.properties, source.identity))
     if source.starting_version is not None:
         if _can_repeat_from(topic, source, source.starting_version):
@@ -55,7 +55,7 @@ def find_table_remainder(topic: Topic, source: TableSettings) -> Remainder:
             " the job that writes it until that run has finished, or the rows of the batches before that one are lost."
         )
     return Remainder(
-        has_all_rows=source.removed_rows != IGNORE,
+        has_all_rows=source.removed_rows != IGNORE and source.transform is None,
         read_records=lambda: read_records(topic, source, {place["version"] for place in skipped.values()}),
         warnings=warnings,
         skipped=skipped,

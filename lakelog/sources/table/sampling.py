@@ -14,8 +14,11 @@ from lakelog.ingest.inputs.opening import FileOptions, open_input
 from lakelog.ingest.inputs.tabular import BLOCK, SRC, TabularInput
 from lakelog.ingest.messages.kafka import DerivedTopic
 from lakelog.ingest.request import Request
+from lakelog.ingest.transforms.applying import TransformedInput
+from lakelog.ingest.transforms.removed_keys import require_same_keys
 from lakelog.model.comments import walk_fields
 from lakelog.model.hints import locate_source_option, name_option, replace_hint, spell_option, spell_source_option
+from lakelog.model.mapping import RowMapping
 from lakelog.model.records import Types, make_nullable
 from lakelog.model.spark_functions import F
 from lakelog.model.text import choose_hint
@@ -69,7 +72,10 @@ class TableSampler(Sampler[TableSettings]):
         """Choose what the removal of a row means. Cost: a scan of the table's key columns."""
         given = self.source.removed_rows
         if self.source.transform is not None and "removed_rows" not in chosen.source_table:
-            note = f"With a transform, removing rows from {self.source} deletes no key."
+            note = (
+                f"With a transform, removing rows from {self.source} deletes no key. If it should, and the function"
+                f" leaves the key unchanged, set {_locate_choice(DELETE)}."
+            )
             return Additions(source={"removed_rows": IGNORE}, notes=[note])
         if given == IGNORE:
             return Additions()
@@ -99,6 +105,8 @@ class TableSampler(Sampler[TableSettings]):
         with tables.translate_input_errors():
             assert isinstance(sample, Sample)
             opened = self._open(types) if self.source.transform is None else sample.inputs[str(self.source)]()
+            if isinstance(opened, TransformedInput) and self.source.removed_rows == DELETE:
+                require_same_keys(opened.transform, opened.sample(), opened.rows, self.source.mapping, types)
             if self.source.mapping.transforms:
                 opened = apply_mapping(opened, self.source.mapping, types, raw=False, ignore_unknown=True)
             parse_with_drift(opened, types, "ignore", raw=False)
@@ -138,7 +146,8 @@ class TableSampler(Sampler[TableSettings]):
 
     def _read_keys(self, keys: Sequence[str], version: int | None = None) -> DataFrame:
         """Return the key columns of the rows that the source loads. A version that lacks one has no keys."""
-        mapping = self.source.mapping
+        # With a transform, the mapping is written for the function's result.
+        mapping = self.source.mapping if self.source.transform is None else RowMapping()
         rows = history.read_pinned(self.start_spark(), self.source.ref, version)
         with translate_mapping_errors(mapping):
             if mapping.where:

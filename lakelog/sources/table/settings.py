@@ -27,7 +27,7 @@ class TableSettings(Source):
         reload_without_feed: Reload the table when a version changed rows and has no change data feed.
         declared: The ledger keys of all the topic's sources, if this one is from lakelog.toml.
         removed_rows: Whether a key is deleted when its last row leaves the table. None deletes it too, but warns or
-            stops if the table looks like events.
+            stops if the table looks like events. With a transform, only a stated value deletes keys.
     """
 
     KIND: ClassVar[str] = "table"
@@ -48,9 +48,8 @@ class TableSettings(Source):
     transform: Transform | None = None
 
     def __post_init__(self) -> None:
-        conflict = f"removed_rows={DELETE}, because the keys that it made of a removed row are unknown"
-        self._reject_with_transform({conflict: self.removed_rows == DELETE})
-        if self.transform is not None:
+        self._reject_with_transform({})
+        if self.transform is not None and self.removed_rows is None:
             object.__setattr__(self, "removed_rows", IGNORE)
 
     @property

@@ -27,7 +27,6 @@ def parse(settings):
 @pytest.mark.parametrize(
     ("settings", "message"),
     [
-        ({**TABLE, "removed_rows": "delete"}, "combined with removed_rows=delete"),
         ({**TABLE, "ignore_nulls": True}, "combined with partial"),
         ({**FOLDER, "partial": True}, "combined with partial"),
         ({**FOLDER, "preset": "dms"}, "combined with preset"),
@@ -54,6 +53,7 @@ def test_options_of_a_command_are_checked_too():
 
 def test_settings_name_the_function_without_importing_it():
     assert parse(TABLE).removed_rows == "ignore"
+    assert parse({**TABLE, "removed_rows": "delete"}).removed_rows == "delete"
     described = parse({**KAFKA, "transform": functools.partial(join_towns, how="inner")}).describe_settings()
     assert json.loads(json.dumps(described))["transform"] == "tests.ingest.transforms.shop:join_towns"
 
