@@ -23,6 +23,7 @@ from lakelog.ingest.inputs.tabular import flatten_type, get_column
 from lakelog.ingest.staging.screening import is_accepted
 from lakelog.ingest.staging.spark import validate_records
 from lakelog.latest.fold import add_ranks
+from lakelog.latest.soft_deletes import find_flag, is_soft
 from lakelog.model import derived
 from lakelog.model.changes import ABSENT_REMEDY, UNAVAILABLE, UNAVAILABLE_REMEDY
 from lakelog.model.column_settings import select_columns
@@ -357,7 +358,13 @@ def _fill_fields(log: TopicLog, records: DataFrame, names: list[str], no_row: st
     if log.rule.versioned:
         ranked = ranked.withColumn("current_rank", F.max(F.when(is_current_row, F.col("rank"))).over(earlier))
         wins &= F.expr("current_rank IS NULL OR rank > current_rank")
-    is_update = F.last(F.when(wins, live), ignorenulls=True).over(earlier)
+    # A soft delete leaves the row's values in place, so the key's next record updates that row.
+    has_values = live
+    sets_values = wins
+    if find_flag(log) is not None:
+        has_values |= is_soft()
+        sets_values &= live | is_current_row
+    is_update = F.last(F.when(sets_values, has_values), ignorenulls=True).over(earlier)
     if defaults := read_defaults(log, select_columns(log, KEPT_COLUMNS)):
         ranked = ranked.withColumn("is_insert", ~F.coalesce(is_update, F.lit(False)))
     if insert_only := select_columns(log, INSERT_ONLY_COLUMNS):
@@ -372,7 +379,8 @@ def _fill_fields(log: TopicLog, records: DataFrame, names: list[str], no_row: st
             own = F.when(absent, default).otherwise(own)
             absent &= ~F.col("is_insert")
         # The struct distinguishes a record that sets NULL, as a delete does, from one that sets nothing.
-        assigned = F.when(wins & ~(live & absent), F.struct(F.when(live, own).alias("field")))
+        sets, has = (wins, live) if name in log.rule.columns else (sets_values, has_values)
+        assigned = F.when(sets & ~(live & absent), F.struct(F.when(has, own).alias("field")))
         previous = F.last(assigned, ignorenulls=True).over(earlier)["field"]
         if name in log.rule.columns:
             # A tombstone passes on its version, although it passes on no fields.

@@ -13,6 +13,7 @@ from lakelog.compaction.ranking import Candidate, Outcome, rank_records
 from lakelog.errors import InvalidRequest
 from lakelog.ingest.inputs.keys import ParsedKey
 from lakelog.latest import recompute, silver
+from lakelog.latest.soft_deletes import DELETED, find_flag
 from lakelog.log import bronze, loads
 from lakelog.metadata import segments
 from lakelog.metadata.progress import Progress
@@ -188,7 +189,8 @@ class _PartitionContext:
         if not self.log.config.cleans_by("compact"):
             return NO_COMPACTION, None
         if outcome.reason is None:
-            if not row["tombstone"]:
+            is_soft = find_flag(self.log) and any(header["key"] == DELETED for header in row["headers"] or ())
+            if not row["tombstone"] or (is_soft and self.horizon is None):
                 return LATEST, None
             return (TOMBSTONE, None) if self.horizon is None else (STAMPED, self.horizon)
         skip_reason = self.decision.get_skip_reason(segment, self.segments.active)

@@ -6,6 +6,7 @@ import json
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
 
+from lakelog.compaction.winners import build_is_permanent_sql
 from lakelog.errors import Conflict
 from lakelog.latest.layout import build_rewrite_conf
 from lakelog.latest.silver import REMEMBERED
@@ -69,6 +70,7 @@ class TombstoneUpdate:
         row = "t.tombstone AND t.partition = s.partition"
         expire = f"t.control IS NULL AND {horizon} <= {self.now} AND t.offset < s.expire_below"
         stamp = "t.control IS NULL AND t.delete_horizon IS NULL AND t.offset < s.stamp_below"
+        stamp += f" AND NOT {build_is_permanent_sql(log, 't.')}"
         forget, moved = self._build_drop_conditions()
         delete_now = "FALSE" if log.rule.versioned else "TRUE"
         if moved is not None and self.version_retention_ms == 0 and self.late is not None:

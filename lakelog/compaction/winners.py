@@ -8,6 +8,7 @@ from typing import TYPE_CHECKING
 from lakelog.compaction.version_retention import is_version_expired
 from lakelog.latest.compare import compare
 from lakelog.latest.fold import rank_range
+from lakelog.latest.soft_deletes import build_is_soft_sql, find_flag
 from lakelog.metadata.control_rows import CONTROL_BUCKET
 from lakelog.metadata.progress import Progress
 from lakelog.model.records import build_lookup
@@ -24,7 +25,19 @@ COLUMNS = ("partition", "offset", "tombstone", "delete_horizon", "remembered")
 def read_winners(log: TopicLog, state: Progress) -> DataFrame:
     """Read `COLUMNS` of silver at a version, including the versions of deleted keys but not the control rows."""
     rows = history.read_pinned(log.spark, log.silver, state.version).filter(f"bucket > {CONTROL_BUCKET}")
-    return rows.withColumn("remembered", F.col("control").isNotNull()).select(*COLUMNS)
+    return _keep_soft_deletes(log, rows).withColumn("remembered", F.col("control").isNotNull()).select(*COLUMNS)
+
+
+def build_is_permanent_sql(log: TopicLog, row: str = "") -> str:
+    """Build the condition that a tombstone never gets a delete horizon, because the published table shows its row."""
+    return "FALSE" if find_flag(log) is None else build_is_soft_sql(row)
+
+
+def _keep_soft_deletes(log: TopicLog, rows: DataFrame, horizon: str = "delete_horizon") -> DataFrame:
+    """Let the cleaner treat permanent tombstones as live rows."""
+    if find_flag(log) is None:
+        return rows
+    return rows.withColumn("tombstone", F.expr(f"tombstone AND NOT ({build_is_soft_sql()} AND {horizon} IS NULL)"))
 
 
 def simulate_winners(log: TopicLog, state: Progress, ends: Mapping[int, int], at: int) -> DataFrame:
@@ -35,7 +48,7 @@ def simulate_winners(log: TopicLog, state: Progress, ends: Mapping[int, int], at
     changes = compare(log, unmerged, None if state.empty else state.version).changes
     replaced = changes.filter("old_offset IS NOT NULL").select("partition", F.col("old_offset").alias("offset"))
     unchanged = read_winners(log, state).join(replaced, ["partition", "offset"], "left_anti")
-    new = changes.select(
+    new = _keep_soft_deletes(log, changes, horizon="NULL").select(
         "partition",
         "offset",
         "tombstone",

@@ -6,6 +6,7 @@ from collections.abc import Collection, Mapping
 from typing import TYPE_CHECKING
 
 from lakelog.errors import NOTHING_WRITTEN, InvalidConfig
+from lakelog.model import soft_deletes
 from lakelog.model.config import (
     CHANGE_ONLY_COLUMNS,
     HISTORY_COLUMNS,
@@ -16,7 +17,9 @@ from lakelog.model.config import (
     TopicConfig,
     did_you_mean,
 )
+from lakelog.model.hints import name_option
 from lakelog.model.ordering import OrderingRule
+from lakelog.model.records import Types
 from lakelog.model.topic_log import TopicLog
 
 if TYPE_CHECKING:
@@ -68,6 +71,36 @@ def validate_column_settings(config: TopicConfig, value: DataType, given: Collec
                     fix="Remove it from the setting.",
                     setting=setting,
                 )
+
+
+def validate_flag(config: TopicConfig, types: Types) -> None:
+    """Check that the column in ``soft.delete.column`` can be published beside the topic's own.
+
+    Raises:
+        InvalidConfig: Its name is taken, or the value has no columns.
+    """
+    flag = soft_deletes.Flag.parse(config.text(soft_deletes.SETTING))
+    value = types.value
+    if flag is None:
+        return
+    name = flag.name.lower()
+    if not hasattr(value, "names"):
+        problem = f"needs a value with columns, but the value is a single {value.simpleString()}"
+        fix = "Remove the setting."
+    elif name in map(str.lower, getattr(types.key, "names", ["key"])):
+        problem = "names a key column"
+        fix = "Choose a new name."
+    elif name in map(str.lower, value.names) and name not in map(str.lower, config.names(UNPUBLISHED_COLUMNS)):
+        problem = "names a column of the topic"
+        fix = (
+            f"If that column marks the source's deletes, use it in {name_option('delete_when')}. To publish the flag in"
+            f" its place, list it in {UNPUBLISHED_COLUMNS}. Otherwise choose a new name."
+        )
+    else:
+        return
+    raise InvalidConfig(
+        f"{soft_deletes.SETTING}={flag} {problem}.", effect=NOTHING_WRITTEN, fix=fix, setting=soft_deletes.SETTING
+    )
 
 
 def rename_listed_columns(log: TopicLog, renames: Mapping[str, str]) -> dict[str, str]:

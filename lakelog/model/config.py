@@ -14,7 +14,7 @@ from dataclasses import dataclass
 from typing import Any
 
 from lakelog.errors import InvalidConfig
-from lakelog.model import history_settings, input_settings
+from lakelog.model import history_settings, input_settings, soft_deletes
 from lakelog.model.hints import copy_hint
 from lakelog.model.names import resolve_folder, resolve_root
 
@@ -552,6 +552,13 @@ SETTINGS: Mapping[str, Setting] = {
             "",
             _parse_column,
             "column of the published table for the time of the publish that last changed the row; blank = none",
+        ),
+        Setting(
+            soft_deletes.SETTING,
+            "",
+            soft_deletes.normalize,
+            "keep deleted rows in the published table, and flag them in this BOOLEAN column; as `NAME TIMESTAMP`, the"
+            " column has the time of the delete; blank = remove deleted rows",
         ),
         Setting(
             UNPUBLISHED_COLUMNS,

@@ -60,7 +60,13 @@ class Attempt:
     @cached_property
     def conversion(self) -> Conversion:
         """How the topic's columns map to the table's."""
-        return Conversion(columns.select_types(self.log), self.definition.schema, self.layout.partitioned_by)
+        conversion = Conversion(columns.select_types(self.log), self.definition.schema, self.layout.partitioned_by)
+        flag = columns.find_flag(self.log)
+        cursor = self.state.cursor
+        # A new flag is NULL in all rows, and has to be written to each.
+        if flag is None or conversion.find(conversion.values[-1]) is None or (cursor and cursor.flag != str(flag)):
+            return conversion
+        return replace(conversion, flag=flag)
 
     @cached_property
     def last_time_column(self) -> str | None:

@@ -5,13 +5,15 @@ from __future__ import annotations
 from typing import TYPE_CHECKING, Any
 
 from lakelog.errors import InvalidConfig, Refused
-from lakelog.latest import views
+from lakelog.latest import soft_deletes, views
 from lakelog.model import delta_types
-from lakelog.model.column_settings import select_columns
+from lakelog.model.column_settings import select_columns, validate_flag
 from lakelog.model.config import UNPUBLISHED_COLUMNS
 from lakelog.model.names import TableRef, format_properties, quote_identifier, quote_literal
 from lakelog.model.records import UNUSED_FIELD, Types, format_ddl, list_flat_columns
+from lakelog.model.soft_deletes import Flag
 from lakelog.model.table_comments import describe_published
+from lakelog.model.targets import CURRENT
 from lakelog.model.topic_log import TopicLog
 from lakelog.model.widening import build_struct
 from lakelog.publishing import target
@@ -32,14 +34,24 @@ if TYPE_CHECKING:
 NEW_TABLE_PROPERTIES = {"delta.enableChangeDataFeed": "true", DELETION_VECTORS: "false", "delta.appendOnly": "false"}
 
 
+def find_flag(log: TopicLog) -> Flag | None:
+    """Return the column in which the table flags deleted rows, or None if a publish removes them."""
+    return soft_deletes.find_flag(log) if log.target == CURRENT else None
+
+
 def select_types(log: TopicLog) -> Types:
-    """Return the topic's types without the columns in ``publish.exclude.columns``."""
+    """Return the topic's types without the columns in ``publish.exclude.columns``, and with the flag of `find_flag`."""
     excluded = select_columns(log, UNPUBLISHED_COLUMNS)
-    if not excluded:
+    flag = find_flag(log)
+    if not excluded and flag is None:
         return log.types
     value: Any = log.types.value
+    is_native = isinstance(value, delta_types.DeltaType)
     fields = [(field.name, field.dataType) for field in value.fields if field.name not in excluded]
-    value = delta_types.build_struct(fields) if isinstance(value, delta_types.DeltaType) else build_struct(dict(fields))
+    if flag is not None:
+        flag_type = delta_types.DeltaType(flag.type_name) if is_native else flag.build_spark_type()
+        fields = [*(field for field in fields if field[0].lower() != flag.name.lower()), (flag.name, flag_type)]
+    value = delta_types.build_struct(fields) if is_native else build_struct(dict(fields))
     return Types(log.types.key, value)
 
 
@@ -58,8 +70,10 @@ def build_table_schema(log: TopicLog) -> StructType:
     """Return every column that a publish writes: those of `build_schema`, and the time of the publish if it is wanted.
 
     Raises:
-        InvalidConfig: The topic has a column with the name of the time column.
+        InvalidConfig: The topic has a column with the name of the time column, or of the flag of deleted rows.
     """
+    if find_flag(log) is not None:
+        validate_flag(log.config, log.types)
     schema = build_schema(select_types(log))
     name = log.config.text(TIME_SETTING)
     if name.lower() in map(str.lower, schema.names):

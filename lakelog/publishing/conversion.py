@@ -20,6 +20,7 @@ from typing import TYPE_CHECKING
 
 from lakelog.model.names import quote_identifier, quote_literal
 from lakelog.model.records import INVALID_NAME_CHARACTERS, Types, format_ddl, list_nested_types
+from lakelog.model.soft_deletes import Flag
 from lakelog.model.widening import build_struct
 from lakelog.publishing import columns
 from lakelog.publishing.definition import NO_PADDING_CONF
@@ -155,11 +156,15 @@ def _build_placeholder_sql(data_type: DataType) -> str:
 
 @dataclass(frozen=True)
 class Conversion:
-    """The conversion between a topic's ``types`` and a table with this ``schema`` (see `Definition.schema`)."""
+    """The conversion between a topic's ``types`` and a table with this ``schema`` (see `Definition.schema`).
+
+    ``flag`` is the column that flags deleted rows, if a NULL in it is as good as false. An adopted table may have both.
+    """
 
     types: Types
     schema: StructType
     partitioned_by: Sequence[str] = ()
+    flag: Flag | None = None
 
     @cached_property
     def fields(self) -> list[StructField]:
@@ -193,7 +198,8 @@ class Conversion:
         """Select one of the topic's columns from a row of the table. It is NULL if the table lacks it."""
         if (stored := self.find(field)) is None:
             return _build_null_sql(field.dataType)
-        return build_conversion_sql(alias + quote_identifier(stored.name), stored.dataType, field.dataType)
+        value = build_conversion_sql(alias + quote_identifier(stored.name), stored.dataType, field.dataType)
+        return f"coalesce({value}, false)" if self.flag == Flag(field.name) else value
 
     def list_key_sql(self, alias: str = "") -> list[str]:
         """Select the topic's key columns from a row of the table."""

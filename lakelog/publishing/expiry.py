@@ -6,7 +6,7 @@ import contextlib
 import time
 from dataclasses import replace
 
-from lakelog.errors import Conflict, LakelogError
+from lakelog.errors import Conflict, LakelogError, build_needs_spark_error
 from lakelog.metadata.control_rows import CONTROL_BUCKET
 from lakelog.model.names import TableRef
 from lakelog.model.results import PublishedStatus
@@ -62,6 +62,8 @@ def _has_live_rows(log: TopicLog, table: TableRef, state: TableState, version: i
     """Return whether the table has exactly the live rows of a version of the latest table."""
     if log.spark:
         return not count_differences(log, table, state, version)
+    if columns.find_flag(log) is not None:
+        raise build_needs_spark_error("Comparing the rows of soft deletes", log.root)
     published = Table(table, state.version)
     stored = {fold_name(name): '"' + name.replace('"', '""') + '"' for name in published.columns}
     wanted = columns.list_columns(columns.select_types(log))

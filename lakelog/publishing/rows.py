@@ -9,7 +9,7 @@ from collections.abc import Iterator, Sequence
 from typing import TYPE_CHECKING
 
 from lakelog.errors import Refused
-from lakelog.latest import silver
+from lakelog.latest import silver, soft_deletes
 from lakelog.latest.erasure import erased
 from lakelog.latest.erasure.erased import Erasure
 from lakelog.metadata.control_rows import CONTROL_BUCKET
@@ -59,7 +59,7 @@ def build_same_value_sql(conversion: Conversion) -> str:
 
 
 def read_stored(log: TopicLog, version: int | None, offset: int = 0) -> DataFrame:
-    """Read the stored rows, or at least those from an offset on."""
+    """Read the stored rows, or at least those from an offset on. A soft delete counts as a live row with its flag."""
 
     def choose_files(table: Table) -> Iterator[bool]:
         for bucket, last in table.list_file_fields("partition.bucket", "max.offset"):
@@ -67,12 +67,19 @@ def read_stored(log: TopicLog, version: int | None, offset: int = 0) -> DataFram
 
     stored = None if version is None else scan_files(log.spark, log.silver, version, choose_files)
     stored = history.read_pinned(log.spark, log.silver, version) if stored is None else stored
-    return silver.drop_control_rows(log, stored)
+    rows = silver.drop_control_rows(log, stored)
+    return rows if (flag := columns.find_flag(log)) is None else soft_deletes.show_deleted(log, flag, rows)
+
+
+def _read_shown(log: TopicLog, version: int | None) -> DataFrame:
+    """Read the stored rows that a publish writes."""
+    rows = read_stored(log, version).filter("NOT tombstone")
+    return soft_deletes.drop_moved(rows) if log.partitions > 1 and columns.find_flag(log) else rows
 
 
 def read_live(log: TopicLog, version: int | None, erasures: Sequence[Erasure]) -> DataFrame:
     """Read the live rows of a version of the latest table, or of the current one."""
-    rows = erased.exclude_erased(read_stored(log, version).filter("NOT tombstone"), log.uuid, erasures)
+    rows = erased.exclude_erased(_read_shown(log, version), log.uuid, erasures)
     return rows.selectExpr(*columns.build_select_list(columns.select_types(log)))
 
 
@@ -80,7 +87,7 @@ def require_unique_keys(log: TopicLog, version: int) -> None:
     """Raise `Refused` if a key is live in several partitions, which explicit partition numbers make possible."""
     if log.partitions == 1:
         return
-    groups = read_stored(log, version).filter("NOT tombstone").groupBy("key")
+    groups = _read_shown(log, version).groupBy("key")
     shared = groups.agg(F.min("partition").alias("first"), F.max("partition").alias("last")).filter("first < last")
     for key, first, last in shared.selectExpr("to_json(struct(key))", "first", "last").limit(1).collect():
         raise Refused(

@@ -55,6 +55,7 @@ class Cursor:
         partitioned_by: The table's partition columns, which spares `verify` a query. None if unknown.
         origin: From where to where it was published. See `copies`.
         advised: Whether an earlier publish suggested deletion vectors.
+        flag: The column that flags deleted rows, if any.
     """
 
     topic: str
@@ -68,6 +69,7 @@ class Cursor:
     partitioned_by: list[str] | None = None
     origin: dict[str, str] | None = None
     advised: bool = False
+    flag: str = ""
 
     @classmethod
     def at(cls, log: TopicLog, commit: Any, merged: Progress) -> Cursor:
@@ -81,6 +83,7 @@ class Cursor:
             [offset for _, offset in sorted(merged.next.items())],
             _hash_types(log),
             log.config.text(target.TIME_SETTING),
+            flag=str(columns.find_flag(log) or ""),
         )
 
     @classmethod
@@ -96,9 +99,14 @@ class Cursor:
         time_column = log.config.text(target.TIME_SETTING)
         return self.uuid == log.uuid and self.types == _hash_types(log) and self.time_column == time_column
 
+    def has_flag_of(self, log: TopicLog) -> bool:
+        """Return whether deleted rows were published as the topic would publish them now."""
+        return self.flag == str(columns.find_flag(log) or "")
+
     def to_commit_metadata(self, checked: int) -> str:
         """Encode the cursor for a commit that was planned at version ``checked`` of the published table."""
-        return json.dumps({"lakelog": OPERATION, **asdict(self), "checked": checked})
+        stored = {name: value for name, value in asdict(self).items() if (name, value) != ("flag", "")}
+        return json.dumps({"lakelog": OPERATION, **stored, "checked": checked})
 
 
 def _hash_types(log: TopicLog) -> str:
@@ -245,6 +253,7 @@ def find_pending(log: TopicLog, state: TableState | None, version: int | None = 
     )
     changes = [commit for commit in commits[is_known:] if not keeps_live_rows(commit)]
     is_untouched = state is not None and not state.diverged and not state.foreign
+    is_untouched &= published is None or published.has_flag_of(log)
     is_intact = is_known and is_untouched
     is_quiet = published is not None and is_untouched and not changes and published.has_columns_of(log)
     if is_quiet and is_known:

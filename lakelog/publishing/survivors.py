@@ -10,7 +10,7 @@ from collections.abc import Sequence
 from typing import TYPE_CHECKING, Any
 
 from lakelog.errors import Damaged
-from lakelog.latest import silver
+from lakelog.latest import silver, soft_deletes
 from lakelog.latest.erasure import erased
 from lakelog.log import bronze
 from lakelog.log.ledger import DUMP
@@ -91,6 +91,10 @@ def find_survivors(attempt: Attempt) -> DataFrame | None:
     unmerged = bronze.read_records(log).filter(_is_from(attempt.pending.cursor.offsets)).select("key")
     keys = differing.join(unmerged, "key", "left_anti").join(published, "key", "left").join(latest, "key", "left")
     keys = keys.withColumns({"value": _select_value(log), "tombstone": F.col("published").isNull()})
+    if (flag := columns.find_flag(log)) is not None:
+        column = f"published.{quote_identifier(flag.name)}"
+        keys = keys.withColumn("headers", soft_deletes.mark_flagged(flag, column, F.col("headers")))
+        keys = keys.withColumn("tombstone", F.expr(f"tombstone OR {flag.build_is_set_sql(column)}"))
     is_explained = F.coalesce(_is_from(shared), F.lit(False))
     # A late record explains nothing: it would have lost to the published row.
     is_newer = F.coalesce(log.rule.version() > F.col("version"), F.lit(False))
@@ -99,7 +103,7 @@ def find_survivors(attempt: Attempt) -> DataFrame | None:
     keys = keys.filter((~is_explained | is_newer) & ~(is_erased & F.col("offset").isNull()))
     if any(map(Loss.parse, attempt.state.foreign)):
         # The table has lost files too, so the absence of a row is no delete.
-        keys = keys.filter("NOT tombstone")
+        keys = keys.filter("published IS NOT NULL")
     is_older = F.col("version").isNotNull() & F.coalesce(log.rule.version() < F.col("version"), F.lit(True))
     return keys.select("key", "value", "tombstone", "headers", "timestamp", "partition", is_older.alias("is_older"))
 

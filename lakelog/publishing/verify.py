@@ -44,6 +44,8 @@ def verify_published(log: TopicLog, *, sample: float = 1.0) -> tuple[list[str], 
         if (ahead := survivors.count_survivors(attempt)) and not ownership.find_other_lake(log, table, state):
             return [f"{survivors.describe(table, ahead)}. {survivors.describe_choice(log.name)}"], []
     behind = f"The published table {table} is behind the latest table"
+    if state.cursor is not None and not state.cursor.has_flag_of(log):
+        return [], [f"{behind}. The next publish updates it."]
     try:
         if state.cursor is None:
             # The last publish has expired, so a difference may be an unpublished change.
@@ -74,7 +76,7 @@ def count_differences(
     keys = columns.list_key_columns(log.types)
     definition = Definition.read(log.spark, table, state.version)
     partitioned_by = state.cursor.partitioned_by if state.cursor else definition.partitioned_by
-    conversion = Conversion(columns.select_types(log), definition.schema, partitioned_by or ())
+    conversion = Conversion(columns.select_types(log), definition.schema, partitioned_by or (), columns.find_flag(log))
     for field in conversion.fields:
         plan_type_changes(to_topic_type((conversion.find(field) or field).dataType), field.dataType, (field.name,))
 

@@ -17,6 +17,7 @@ from lakelog.checks.key_updates import flag_unknown_keys
 from lakelog.checks.known_keys import read_rows_at
 from lakelog.checks.partial import NO_RULES, complete_records
 from lakelog.checks.skipped_rows import flag_skipped_rows
+from lakelog.checks.soft_deletes import fill_deletes
 from lakelog.checks.split_keys import find_split_keys
 from lakelog.errors import build_needs_spark_error
 from lakelog.ingest.inputs.tabular import IS_UPDATE
@@ -24,6 +25,7 @@ from lakelog.ingest.messages.kafka import KafkaRecords
 from lakelog.ingest.request import Request
 from lakelog.ingest.staging.spark import Batch
 from lakelog.latest.erasure import erased_keys
+from lakelog.latest.soft_deletes import find_flag
 from lakelog.log.append import AppendOptions
 from lakelog.log.ledger import CORRECTION
 from lakelog.metadata.tail import LogEnd
@@ -243,6 +245,34 @@ OLDER_RECORDS = AppendCheck(
 )
 
 
+def _fill_deletes(attempt: Attempt, request: Request) -> Request:
+    gate = attempt.options.gate
+    with tables.translate_errors(attempt.log.name), tables.translate_input_errors():
+        return fill_deletes(
+            attempt.log,
+            request,
+            lambda: read_rows_at(attempt.stored, attempt.log, attempt.end),
+            attempt.now,
+            rules=NO_RULES if gate is None else gate.rules,
+        )
+
+
+def _leave_deletes_to_spark(attempt: Attempt, records: Sequence[Record]) -> dict[str, int]:
+    if any(record.tombstone for record in records):
+        raise build_needs_spark_error("Giving a soft delete the values of its row", attempt.log.root)
+    return {}
+
+
+# Gives each tombstone the last values of its key. It follows every check that adds or removes records.
+SOFT_DELETES = AppendCheck(
+    name="soft_deletes",
+    applies=lambda attempt: find_flag(attempt.log) is not None,
+    on_records=_fill_deletes,
+    natively=_leave_deletes_to_spark,
+    pins_log=True,
+)
+
+
 def _guards_deleted_keys(attempt: Attempt) -> bool:
     """A topic that rejects hazards also guards the keys that were deleted directly."""
     return _may_be_redelivered(attempt) or attempt.log.config.text(HAZARD_POLICY).startswith("fail")
@@ -301,6 +331,7 @@ CHECKS = Checklist(
         CORRECTED_FILES,
         OLDER_RECORDS,
         ERASED_IN_DUMP,
+        SOFT_DELETES,
         REVIVED_KEYS,
         SPLIT_KEYS,
     )
@@ -308,3 +339,5 @@ CHECKS = Checklist(
 # For rows that state what the table is to hold: a dump, an adopted table's own rows, or requeued records. The skipped
 # checks would take them for changes that arrive late or incomplete.
 STATED_ROW_CHECKS = CHECKS.without(TIED_DELETES, LATE_KEYS, UNKNOWN_KEYS, SKIPPED_ROWS, COMPLETION)
+# For records that copy the rows of a table, which also says whether a deleted row is still there.
+COPIED_ROW_CHECKS = STATED_ROW_CHECKS.without(SOFT_DELETES)

@@ -7,6 +7,7 @@ import contextlib
 from lakelog.api.binding.context import TopicContext
 from lakelog.api.operations import merge, publishing
 from lakelog.api.operations.appending.append import append_prepared
+from lakelog.api.operations.appending.checklist import CHECKS, SOFT_DELETES
 from lakelog.api.operations.repair.files import drop_if_empty, salvage_without_progress
 from lakelog.api.operations.repair.log import REWIND_LOSS
 from lakelog.api.operations.repair.plan import RepairPlan
@@ -216,7 +217,8 @@ def _keep_survivors(context: TopicContext, plan: RepairPlan, table: TableRef, st
     plan.approve(problems, "append those changes to the log", [survivors.LOSS], is_choice=True)
     context.prepare_write()
     # The rows have passed the append's quality gate before.
-    append_prepared(context, survivors.build_records(log, found), FileOptions(), AppendOptions())
+    records = survivors.build_records(log, found)
+    append_prepared(context, records, FileOptions(), AppendOptions(), checks=CHECKS.without(SOFT_DELETES))
     merge.merge_all(context)
     plan.done.append(f"appended the published state of {format_count(count, 'key')}")
     return True

@@ -11,9 +11,9 @@ from lakelog.api.binding.context import TopicContext
 from lakelog.api.operations.inspection import describe_topic
 from lakelog.latest import checks
 from lakelog.maintenance import configure
-from lakelog.model import config
+from lakelog.model import config, soft_deletes
 from lakelog.model.arguments import validate_settings
-from lakelog.model.column_settings import validate_column_settings
+from lakelog.model.column_settings import validate_column_settings, validate_flag
 from lakelog.model.config import TopicConfig
 from lakelog.model.ordering import OrderingRule
 from lakelog.model.records import Types
@@ -39,9 +39,13 @@ def configure_topic(
     after, _ = config.apply_changes(stored, validate_settings(settings or {}), context.lake_defaults())
     OrderingRule.from_config(after).version_type(value_type or context.types.value)
     validate_column_settings(after, value_type or context.types.value, settings or {})
+    if soft_deletes.SETTING in (settings or {}):
+        validate_flag(after, Types(context.types.key, value_type or context.types.value))
     if target.SETTING in (settings or {}):
         target.require_separate(context.spark, context.root, context.name, after.text(target.SETTING))
-    if value_type is not None or {target.SETTING, target.TIME_SETTING}.intersection(settings or {}):
+    if value_type is not None or {target.SETTING, target.TIME_SETTING, soft_deletes.SETTING}.intersection(
+        settings or {}
+    ):
         require_publishable(context.log, after, value_type or context.types.value)
     warnings = {}
     if value_type is not None:
@@ -66,7 +70,8 @@ def require_publishable(log: TopicLog, settings: TopicConfig, value: DataType) -
     # A type that the topic itself cannot take has its own error.
     plan_type_changes(log.types.value, value)
     planned = replace(log, config=settings, types=Types(log.types.key, value))
-    publish.require_publishable(planned, target.locate(planned), known=columns.build_schema(log.types).names)
+    known = [*columns.build_schema(log.types).names, *columns.build_schema(columns.select_types(log)).names]
+    publish.require_publishable(planned, target.locate(planned), known=known)
 
 
 def validate_lake_defaults(context: TopicContext, lake_defaults: Mapping[str, str]) -> None:

@@ -15,12 +15,13 @@ from lakelog.errors import Invalid, InvalidConfig, LakelogError, Refused, extend
 from lakelog.ingest.inputs.fitting import keep_widened
 from lakelog.maintenance import configure
 from lakelog.metadata.progress import read_progress
-from lakelog.model import config
+from lakelog.model import config, soft_deletes
+from lakelog.model.column_settings import validate_flag
 from lakelog.model.declarations import CREATE, NONE, UPDATE, Applied, TopicChange, TopicDeclaration
 from lakelog.model.hints import cli_hint, copy_hint, rebuild_hint
 from lakelog.model.names import TableRef, check_topic_name
 from lakelog.model.ordering import OrderingRule
-from lakelog.model.records import format_ddl, list_flat_columns
+from lakelog.model.records import Types, format_ddl, list_flat_columns
 from lakelog.model.warning import log_warning
 from lakelog.model.widening import add_fields, advise_on_views, order_fields, plan_type_changes
 from lakelog.publishing import target
@@ -83,6 +84,8 @@ def _plan_creation(lake: BaseLake, name: str, declared: TopicDeclaration, defaul
     value = frames.parse_type(lake.spark, declared.value, what="value")
     list_flat_columns(key, value)
     OrderingRule.from_config(settings).version_type(value)
+    if soft_deletes.SETTING in stored:
+        validate_flag(settings, Types(key, value))
     shape = {"key": key.simpleString(), "value": value.simpleString(), "partitions": str(declared.partitions or 1)}
     changes = {item: {"from": None, "to": text} for item, text in (shape | stored).items()}
     return _Plan(TopicChange(name, CREATE, changes, [], list(settings.warnings().values())), declared)
@@ -121,7 +124,7 @@ def _plan_update(lake: BaseLake, name: str, declared: TopicDeclaration, defaults
     for column, comment in comments.items():
         if comment != log.comments.get(column):
             changes[f"comment on {column}"] = {"from": log.comments.get(column), "to": comment}
-    if {"value", target.SETTING, target.TIME_SETTING}.intersection(changes):
+    if {"value", target.SETTING, target.TIME_SETTING, soft_deletes.SETTING}.intersection(changes):
         require_publishable(log, after, value)
 
     rule = OrderingRule.from_config(after)

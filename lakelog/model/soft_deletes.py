@@ -1,0 +1,63 @@
+"""The setting ``soft.delete.column``, which names the column that flags a deleted row in the published table."""
+
+from __future__ import annotations
+
+import re
+from typing import TYPE_CHECKING, NamedTuple
+
+if TYPE_CHECKING:
+    from pyspark.sql.types import DataType
+
+SETTING = "soft.delete.column"
+BOOLEAN = "boolean"
+# Spark's names of the types that the column can have. With the last two, it holds the time of the delete.
+TYPES = (BOOLEAN, "timestamp", "timestamp_ntz")
+
+
+class Flag(NamedTuple):
+    """The column's name, and its type, which is one of `TYPES`."""
+
+    name: str
+    type_name: str = BOOLEAN
+
+    @classmethod
+    def parse(cls, text: str) -> Flag | None:
+        """Parse a value of the setting, such as ``gone`` or ``deleted_at TIMESTAMP``. Blank or ``none`` gives None.
+
+        Raises:
+            ValueError: The value is invalid.
+        """
+        if text.strip().lower() in ("", "none"):
+            return None
+        match = re.fullmatch(r"(\w+)(?:\s+(\w+))?", text.strip())
+        type_name = (match[2] or BOOLEAN).lower() if match else ""
+        if match is None or type_name not in TYPES:
+            raise ValueError(
+                "must be a column name of letters, digits and underscores, such as gone. To store the time of the"
+                " delete, add TIMESTAMP or TIMESTAMP_NTZ, as in 'deleted_at TIMESTAMP'"
+            )
+        return cls(match[1], type_name)
+
+    def __str__(self) -> str:
+        """Format the column as a value of the setting."""
+        return f"{self.name} {self.type_name.upper()}" if self.is_time else self.name
+
+    @property
+    def is_time(self) -> bool:
+        """Whether the column has the time of the delete, and NULL in a live row."""
+        return self.type_name != BOOLEAN
+
+    def build_spark_type(self) -> DataType:
+        """Return the column's type."""
+        from pyspark.sql.types import StructType
+
+        return StructType().add(self.name, self.type_name)[0].dataType
+
+    def build_is_set_sql(self, column: str) -> str:
+        """Build the condition that a row is flagged, given the SQL for its value in this column."""
+        return f"({column} IS NOT NULL)" if self.is_time else f"({column} IS TRUE)"
+
+
+def normalize(text: str) -> str:
+    """Return a value of the setting as it is stored. Raises `ValueError` if it is invalid."""
+    return str(Flag.parse(text) or "")
