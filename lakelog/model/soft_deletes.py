@@ -21,17 +21,18 @@ class Flag(NamedTuple):
     type_name: str = BOOLEAN
 
     @classmethod
-    def parse(cls, text: str) -> Flag | None:
+    def parse(cls, value: object) -> Flag | None:
         """Parse a value of the setting, such as ``gone`` or ``deleted_at TIMESTAMP``. Blank or ``none`` gives None.
 
         Raises:
             ValueError: The value is invalid.
         """
-        if text.strip().lower() in ("", "none"):
+        text = str(value).strip()
+        if text.lower() in ("", "none", "false"):
             return None
-        match = re.fullmatch(r"(\w+)(?:\s+(\w+))?", text.strip())
+        match = re.fullmatch(r"(\w+)(?:\s+(\w+))?", text)
         type_name = (match[2] or BOOLEAN).lower() if match else ""
-        if match is None or type_name not in TYPES:
+        if match is None or text.lower() == "true" or type_name not in TYPES:
             raise ValueError(
                 "must be a column name of letters, digits and underscores, such as gone. To store the time of the"
                 " delete, add TIMESTAMP or TIMESTAMP_NTZ, as in 'deleted_at TIMESTAMP'"

@@ -13,7 +13,7 @@ from lakelog.ingest.inputs.drift import drop_untyped
 from lakelog.ingest.inputs.inference import split_schema
 from lakelog.ingest.inputs.mapping import apply_mapping
 from lakelog.ingest.messages.kafka import DerivedTopic
-from lakelog.model import proposals
+from lakelog.model import proposals, soft_deletes
 from lakelog.model.config import AUTO_VECTORS, INFERRED, QUARANTINE_RAW, did_you_mean
 from lakelog.model.hints import command_hint, name_invocation, name_option, spell_option, spell_options
 from lakelog.model.input_settings import ALL_COLUMNS, ALLOWED_HAZARDS, EXCEPT, HAZARD_POLICY, PADDED_KEY
@@ -208,7 +208,8 @@ def build_section(
         if not order:
             settings |= sample.config
     else:
-        types, inferred, warnings = _derive_types(spark, sample, chosen.keys, order, chosen.source_table)
+        flag = soft_deletes.Flag.parse(defaults.get(soft_deletes.SETTING, ""))
+        types, inferred, warnings = _derive_types(spark, sample, chosen.keys, order, chosen.source_table, flag)
         if ALLOWED_HAZARDS not in defaults and sample_checks.has_fixed_width_keys(sample, chosen.keys):
             settings[ALLOWED_HAZARDS] = PADDED_KEY
         settings[INFERRED] = ",".join(inferred)
@@ -238,7 +239,12 @@ def _find_columns(sample: Sample, names: Sequence[str], option: str) -> list[str
 
 
 def _derive_types(
-    spark: SparkSession | None, sample: Sample, keys: Sequence[str], order: Sequence[str], source: Mapping[str, Any]
+    spark: SparkSession | None,
+    sample: Sample,
+    keys: Sequence[str],
+    order: Sequence[str],
+    source: Mapping[str, Any],
+    flag: soft_deletes.Flag | None = None,
 ) -> tuple[dict[str, str], list[str], list[str]]:
     """Return the key and value types, the items of ``inferred.columns``, and warnings.
 
@@ -253,6 +259,11 @@ def _derive_types(
     is_marker_read = marker and marker.column.lower() in [path[0].lower() for path in find_references(condition)]
     if marker and is_marker_read and marker.column not in (*keys, *order):
         del columns[marker.column]
+    if flag is not None and flag.name.lower() in [path[0].lower() for path in find_references(condition)]:
+        # The flag of deleted rows takes the place of the source's own.
+        columns = {
+            name: kind for name, kind in columns.items() if name.lower() != flag.name.lower() or name in (*keys, *order)
+        }
     inferred = [name for name in columns if name not in (*sample.declared, *sample.stated)]
     for name in order:
         if name in inferred:

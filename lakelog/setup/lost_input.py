@@ -7,6 +7,7 @@ from functools import cached_property
 from typing import TYPE_CHECKING
 
 from lakelog.errors import LakelogError
+from lakelog.latest.soft_deletes import find_flag
 from lakelog.log import ledger, reverted_input
 from lakelog.log.loads import Appends
 from lakelog.maintenance.transfer import replaced_rows
@@ -99,11 +100,22 @@ class LostInput:
         return names + sorted(appended - {normalize_location(file.path) for file in self._present})
 
     def _find_rows(self) -> LostRows | None:
-        # The first dump would delete whatever was kept.
-        if self._has_only_dumps:
+        log = self._topic.log
+        is_soft = find_flag(log) is not None
+        if self._has_only_dumps and not is_soft:
             return None
         gaps = list_gaps(self._end.ends(), self._appends, self._remainders, [*self._missing, *self._overwritten])
-        lost = find_lost_rows(self._topic.log, gaps, self._remainders) if gaps else None
+        # A source of current rows does not have the rows that it has deleted.
+        doubts_flagged = is_soft and (
+            bool(gaps or self._missing or self._overwritten) or any(item.has_all_rows for _, item in self._remainders)
+        )
+        # The first dump would delete whatever else was kept.
+        gaps = [] if self._has_only_dumps else gaps
+        lost = (
+            find_lost_rows(log, gaps, self._remainders, doubts_flagged=doubts_flagged)
+            if gaps or doubts_flagged
+            else None
+        )
         return lost if lost is not None and (lost.live or lost.deletes) else None
 
     def _describe_files(self) -> Iterator[str]:

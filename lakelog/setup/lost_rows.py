@@ -4,12 +4,15 @@ from __future__ import annotations
 
 import logging
 from collections.abc import Collection, Iterable, Iterator, Sequence
-from typing import TYPE_CHECKING, NamedTuple
+from typing import TYPE_CHECKING, Any, NamedTuple
 
 from lakelog.latest.fresh import read_fresh_rows, read_topic_state
+from lakelog.latest.soft_deletes import is_soft
 from lakelog.log.ledger import LedgerEntry
 from lakelog.log.loads import Appends
+from lakelog.model.equality import build_comparable_sql
 from lakelog.model.loads import Load
+from lakelog.model.names import quote_identifier
 from lakelog.model.spark_functions import F
 from lakelog.model.topic_log import TopicLog
 from lakelog.recovery.revert.target import is_named
@@ -34,7 +37,8 @@ class LostRows(NamedTuple):
 
     Attributes:
         live: The number of live rows.
-        deletes: The number of deletes with a version. Without them, an older change could bring its key back.
+        deletes: The number of deletes with a version. Without them, an older change could bring its key back. Soft
+            deletes count too.
         is_exact: False if a source could not be compared, and may still have some of the rows.
     """
 
@@ -96,8 +100,13 @@ def _join_adjacent(gaps: Iterable[Gap]) -> list[Gap]:
     return joined
 
 
-def find_lost_rows(log: TopicLog, gaps: Sequence[Gap], remainders: Sequence[tuple[Source, Remainder]]) -> LostRows:
+def find_lost_rows(
+    log: TopicLog, gaps: Sequence[Gap], remainders: Sequence[tuple[Source, Remainder]], *, doubts_flagged: bool = False
+) -> LostRows:
     """Find the rows that come from ``gaps``, and for which no source has the same record or a newer one.
+
+    The values of a soft delete are from an earlier load than the delete. With ``doubts_flagged``, each soft delete
+    therefore counts unless a source has both.
 
     Cost: reads the latest table, and all that the Kafka and Delta sources have.
     """
@@ -106,20 +115,26 @@ def find_lost_rows(log: TopicLog, gaps: Sequence[Gap], remainders: Sequence[tupl
     )
     in_gap = F.expr("`partition` = gap_partition AND `offset` >= gap_first AND `offset` < gap_end")
     rows = read_fresh_rows(log, read_topic_state(log))
+    flagged = rows.filter(is_soft()) if doubts_flagged else None
+    rows = rows.filter(~is_soft()) if doubts_flagged else rows
     rows = rows.filter("key IS NOT NULL AND (NOT tombstone OR version IS NOT NULL)")
     rows = rows.join(F.broadcast(spans), in_gap, "left_semi")
+    candidates = rows if flagged is None else rows.unionAll(flagged)
     # A partial update says nothing about the columns that expired records had set.
     is_exact = not any(source.mapping.partial and remainder.read_records for source, remainder in remainders)
+    # Files may still have a flagged row, but are not read to find out.
+    is_exact &= not (doubts_flagged and any(remainder.files for _, remainder in remainders))
     try:
-        unmatched = rows
         for source, remainder in remainders:
             if remainder.read_records is not None and not source.mapping.partial:
-                unmatched = _exclude_delivered(log, unmatched, remainder.read_records())
-        return _count(log, unmatched, is_exact=is_exact)
+                records = remainder.read_records()
+                rows = _exclude_delivered(log, rows, records)
+                flagged = None if flagged is None else _exclude_replayed(log, flagged, records)
+        return _count(log, rows if flagged is None else rows.unionAll(flagged), is_exact=is_exact)
     except Exception as error:
         # The new options of a source need not produce the old columns. Keeping too many rows is the safe side.
         logging.getLogger("lakelog").debug("%s: cannot compare the sources: %s", log.name, type(error).__name__)
-        return _count(log, rows, is_exact=False)
+        return _count(log, candidates, is_exact=False)
 
 
 def _exclude_delivered(log: TopicLog, rows: DataFrame, records: DataFrame) -> DataFrame:
@@ -132,6 +147,26 @@ def _exclude_delivered(log: TopicLog, rows: DataFrame, records: DataFrame) -> Da
         columns.append((is_delete & log.rule.version().isNull() & F.lit(log.rule.barriers)).alias("is_barrier"))
         condition += " AND (is_barrier OR version IS NULL OR source_version >= version)"
     return rows.join(records.filter("problem IS NULL").select(*columns), F.expr(condition), "left_anti")
+
+
+def _exclude_replayed(log: TopicLog, flagged: DataFrame, records: DataFrame) -> DataFrame:
+    """Leave out the soft deletes whose key has a valid delete, and an upsert with the values that they carry."""
+    value_type: Any = log.types.value
+    same = [
+        " <=> ".join(
+            build_comparable_sql(f"{side}.{quote_identifier(field.name)}", field.dataType)
+            for side in ("value", "source_value")
+        )
+        for field in value_type.fields
+        if field.name not in log.rule.columns
+    ]
+    valid = records.filter("problem IS NULL")
+    is_delete = F.coalesce("tombstone", F.lit(False)) | F.col("value").isNull()
+    upserts = valid.filter(~is_delete).join(valid.filter(is_delete).select("key"), "key", "left_semi")
+    upserts = upserts.selectExpr("key AS source_key", "value AS source_value")
+    return flagged.join(
+        upserts, F.expr(f"array_min(array({', '.join(['true', *same])})) AND key = source_key"), "left_anti"
+    )
 
 
 def _count(log: TopicLog, rows: DataFrame, *, is_exact: bool) -> LostRows:

@@ -25,6 +25,7 @@ from lakelog.model.results.databases import (
 from lakelog.model.spark_functions import F
 from lakelog.model.topic_log import TopicLog
 from lakelog.publishing.comparison.differences import Differences
+from lakelog.publishing.comparison.flagged import describe_remains
 from lakelog.publishing.comparison.pairing import DELETE, INSERT, UPDATE
 from lakelog.storage import tables
 
@@ -62,6 +63,7 @@ def report_differences(log: TopicLog, differences: Differences, warnings: Sequen
         *(_advise_on_own_columns(differences) if causes[UNEXPLAINED] else ()),
         *advise_on_stamps(differences),
         *_advise_on_ties(log, differences, examples),
+        *describe_remains(log, differences.remains),
     ]
     return ComparedWithTable(
         topic=log.name,

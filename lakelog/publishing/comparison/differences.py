@@ -30,6 +30,7 @@ from lakelog.model.results.databases import ERASED, MISTAKE, NOT_LOADED, PENDING
 from lakelog.model.spark_functions import F
 from lakelog.model.topic_log import TopicLog
 from lakelog.publishing.comparison.applied import Applied, Sighting, find_applied, list_deliveries
+from lakelog.publishing.comparison.flagged import split_rows
 from lakelog.publishing.comparison.gained_columns import NONE_GAINED, Gained
 from lakelog.publishing.comparison.own_columns import OwnColumns, find_own_columns, list_declared_run_ids
 from lakelog.publishing.comparison.pairing import CHANGES, INSERT, UPDATE, Pairing
@@ -79,6 +80,7 @@ class Differences:
         applied: The records that the other job has passed.
         equal_changes: The number of keys that do not differ, by their ``change``.
         own_columns: The compared columns that the other job seems to fill in its own way.
+        remains: With soft deletes, the result of `Pairing.pair_flagged`. Everywhere else, a flagged row is absent.
     """
 
     table: TableRef
@@ -90,6 +92,7 @@ class Differences:
     applied: Applied
     equal_changes: Mapping[str, int]
     own_columns: OwnColumns
+    remains: DataFrame | None = None
 
 
 def classify_differences(
@@ -129,8 +132,9 @@ def classify_differences(
     starts = find_applied(appends, log.partitions, ()).starts
     pairing = Pairing(log, state, conversion, columns, starts=starts, gained=gained)
     read_input = functools.cache(scope.read_input)
+    live, flagged = split_rows(log, table, definition.schema, definition.rows if rows is None else rows)
     with tables.translate_errors(log.name), _translate_cast_errors(log, table):
-        pairs = frames.checkpoint_lazily(pairing.pair(definition.rows if rows is None else rows), ordered=False)
+        pairs = frames.checkpoint_lazily(pairing.pair(live), ordered=False)
         totals = _count_pairs(pairs, columns)
         differing = pairs.filter("difference IS NOT NULL")
         if any(row["has_replaced_values"] for row in totals):
@@ -167,6 +171,7 @@ def classify_differences(
         applied=applied,
         equal_changes=equal_changes,
         own_columns=own_columns,
+        remains=None if flagged is None else pairing.pair_flagged(live, flagged),
     )
 
 

@@ -10,6 +10,7 @@ from collections.abc import Mapping, Sequence
 from typing import TYPE_CHECKING, Any, NamedTuple
 
 from lakelog.ingest.transforms.volatile import reads_clock
+from lakelog.latest.soft_deletes import find_flag
 from lakelog.metadata.ignored_columns import CLOCK_DEFAULT
 from lakelog.model.records import Types
 from lakelog.model.spark_functions import F
@@ -51,6 +52,7 @@ def find_gained_columns(log: TopicLog, properties: Mapping[str, str], definition
     key: Any = log.types.key
     value: Any = log.types.value
     known = set(map(fold_name, [*key.names, *value.names, *definition.computed, log.config.text(target.TIME_SETTING)]))
+    known |= {fold_name(flag.name)} if (flag := find_flag(log)) else set()
     # A switch adds the columns to the topic before it compares.
     known -= set(map(fold_name, GAINED_COLUMNS.read(properties)))
     columns = {to_topic_name(item.name): item for item in definition.schema if fold_name(item.name) not in known}

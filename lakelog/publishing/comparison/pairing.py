@@ -8,6 +8,7 @@ from typing import TYPE_CHECKING
 
 from lakelog.ingest.columns import build_names_sql, is_struct
 from lakelog.latest.fresh import TopicState, build_records_sql, plan_pinned_query, read_fresh_rows
+from lakelog.latest.soft_deletes import is_soft
 from lakelog.model.derived import HAS_DERIVED_VERSION
 from lakelog.model.equality import build_comparable_sql
 from lakelog.model.names import quote_identifier, quote_literal
@@ -82,6 +83,25 @@ class Pairing:
             "if(difference IS NULL OR theirs IS NULL OR unmatched IS NULL, array(), unmatched) AS unmatched",
             *[f"if(difference IS NULL, NULL, {name}) AS {name}" for name in details],
         )
+
+    def pair_flagged(self, live: DataFrame, flagged: DataFrame) -> DataFrame:
+        """Return the ``difference`` and its ``columns`` for each key that both sides have deleted, if it has any.
+
+        Args:
+            live: The table's live rows.
+            flagged: Its other rows. A job may or may not give them the ordering values of their deletes.
+        """
+        fields = [field for field in self.columns.stated if field.name not in self.log.rule.columns]
+        latest = self._add_compared(read_fresh_rows(self.log, self.state))
+        ours = latest.select("key", "tombstone", F.when(is_soft(), F.col("compared")).alias("ours"))
+        pairs = ours.join(self._read_table(flagged), "key", "full").filter("tombstone IS NOT FALSE")
+        pairs = pairs.join(self._read_table(live), "key", "left_anti")
+        pairs = pairs.withColumn("columns", F.expr(build_unequal_sql(fields, "ours", "theirs")))
+        difference = """CASE
+            WHEN ours IS NULL THEN if(theirs IS NULL, NULL, 'missing')
+            WHEN theirs IS NULL THEN 'extra'
+            WHEN size(columns) > 0 THEN 'different' END"""
+        return pairs.selectExpr("key", f"{difference} AS difference", "columns").filter("difference IS NOT NULL")
 
     def match_input(self, rows: DataFrame, records: DataFrame | None) -> DataFrame:
         """Take the insert-only and change-only columns out of ``unmatched`` where an input record has the value.

@@ -6,6 +6,7 @@ from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass, field
 from typing import TYPE_CHECKING, NamedTuple
 
+from lakelog.latest.soft_deletes import find_flag
 from lakelog.metadata.ignored_columns import CLOCK, VOLATILE, describe_reasons
 from lakelog.model.column_settings import select_columns
 from lakelog.model.config import CHANGE_ONLY_COLUMNS, INSERT_ONLY_COLUMNS, KEPT_COLUMNS
@@ -88,6 +89,8 @@ def choose_columns(
     stated = [column for column in shared if column.name not in (*settled, *kept)]
 
     ours = {fold_name(column.name) for column in (*conversion.keys, *values)}
+    # The flag decides which rows are compared.
+    ours |= {fold_name(flag.name)} if (flag := find_flag(log)) else set()
     skipped = {column.name: ONLY_THEIRS for column in schema if fold_name(column.name) not in ours}
     for column in values:
         if column not in compared:

@@ -15,6 +15,7 @@ from lakelog.latest.fresh import TopicState, read_fresh_rows
 from lakelog.latest.offset_filters import build_offset_filter
 from lakelog.latest.ordering_sql import build_from_offsets_sql
 from lakelog.latest.plans import Plan, Written
+from lakelog.latest.soft_deletes import find_flag, is_soft
 from lakelog.metadata.control_rows import CONTROL_BUCKET, PROGRESS_MOVED
 from lakelog.metadata.progress import ROW_DIGEST_SQL, Progress
 from lakelog.model.derived import INHERITED, PARTIAL, VERSION, read_header
@@ -26,6 +27,7 @@ from lakelog.model.retry import raise_if_locked
 from lakelog.model.spark_functions import F
 from lakelog.model.topic_log import TopicLog
 from lakelog.model.widening import widen_column
+from lakelog.recovery.revert import carried
 from lakelog.recovery.revert import evidence as finder
 from lakelog.recovery.revert.evidence import Evidence
 from lakelog.recovery.revert.kept import Kept, count_kept, mark_kept
@@ -66,6 +68,7 @@ class Changes:
         kept: The load's records that stay for later dumps.
         target: What the revert removes, as of ``log_version``.
         log_version: The version of the log that was read.
+        corrections: The soft deletes that carry values of the load, if the topic has such deletes. See `carried`.
     """
 
     progress: Progress
@@ -76,6 +79,7 @@ class Changes:
     kept: Kept
     target: Target
     log_version: int
+    corrections: DataFrame | None = None
 
     def is_current(self, state: TopicState) -> bool:
         """Return whether only the revert's intent has been committed since the changes were computed.
@@ -127,6 +131,16 @@ def find_kept_again(log: TopicLog, state: TopicState, target: Target) -> Kept:
         return _rank_keys(log, state, target, Evidence(None, target.firsts, settled=True)).kept
 
 
+def find_corrections_again(log: TopicLog, state: TopicState, target: Target, at: int) -> DataFrame | None:
+    """Find the corrections of a revert that has changed the latest table at time ``at``, and so has to finish."""
+    if find_flag(log) is None:
+        return None
+    try:
+        return compute_changes(log, state, target).corrections
+    except (LogIncomplete, Refused):
+        return carried.read_committed(log, at)
+
+
 def _rank_without_load(log: TopicLog, state: TopicState, target: Target) -> Changes:
     finder.require_not_rewound(log, state, target)
     evidence = finder.complete(log, state, target, finder.find_base(log, state, target))
@@ -164,6 +178,13 @@ def _rank_keys(log: TopicLog, state: TopicState, target: Target, evidence: Evide
         keys = _compare(log, state, target, candidates, single_task=small)
         keys = keys.withColumn("replaces", F.col("replaces") & F.lit(not evidence.settled))
         keys = keys.withColumns({"change": F.expr(VISIBLE_CHANGE), "derived": F.expr(_build_derived_sql(log, target))})
+        corrections = None
+        if find_flag(log) is not None and evidence.settled:
+            # The records that would give the right values are missing.
+            keys = keys.withColumn("derived", F.expr("derived OR (new.tombstone AND new.offset > first_own) IS TRUE"))
+        elif find_flag(log) is not None:
+            corrections = frames.checkpoint_lazily(carried.find_corrections(log, target, candidates))
+            keys = carried.correct_winners(keys, corrections)
         keys = frames.checkpoint_lazily(_add_suspects(log, state, target, keys) if evidence.lacks_keys else keys)
 
         listed = 2 * target.records <= upsert.MAX_PREDICATE_OFFSETS
@@ -180,14 +201,24 @@ def _rank_keys(log: TopicLog, state: TopicState, target: Target, evidence: Evide
         rows = totals.collect()
     counts = {name: sum(row[name] for row in rows) for name in ("replaced", "derived", *KINDS)}
     offsets = {row["partition"]: [*row["old"], *row["new"]] for row in rows} if listed else None
-    return Changes(state.progress, load, keys, counts, offsets, kept, target=target, log_version=state.end.version)
+    return Changes(
+        state.progress,
+        load,
+        keys,
+        counts,
+        offsets,
+        kept,
+        target=target,
+        log_version=state.end.version,
+        corrections=corrections,
+    )
 
 
 def _add_suspects(log: TopicLog, state: TopicState, target: Target, keys: DataFrame) -> DataFrame:
     """Mark every key as ``derived`` whose row came after the load and took values or a version from an earlier row."""
     is_derived = read_header(PARTIAL).isNotNull() | read_header(VERSION).eqNullSafe(INHERITED)
     rows = read_fresh_rows(log, state).filter(build_from_offsets_sql(target.firsts))
-    suspects = rows.filter(is_derived & ~F.col("tombstone") & ~target.contains()).select(*KEY)
+    suspects = rows.filter(((is_derived & ~F.col("tombstone")) | is_soft()) & ~target.contains()).select(*KEY)
     joined = keys.join(suspects.withColumn("is_suspect", F.lit(True)), KEY, "full_outer")
     flags = {"derived": F.expr("derived <=> true OR is_suspect <=> true"), "replaces": F.expr("replaces <=> true")}
     return joined.withColumns(flags).drop("is_suspect")

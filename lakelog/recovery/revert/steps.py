@@ -3,7 +3,8 @@
 1. Replace the affected rows of the latest table in one commit, which also fences merges in progress.
 2. Copy the load's records to the quarantine, except those that are kept for later dumps.
 3. In one commit to the log, turn those records into holes, put back the returning rows that compaction had removed,
-   update the ledger, start a new epoch at the load's first offset, and close the intent.
+   correct the soft deletes that carry the load's values, update the ledger, start a new epoch at the load's first
+   offset, and close the intent.
 
 The log is unchanged until the last step, so any process can compute the first step again. A revert that only
 changes the ledger has only the last step.
@@ -31,7 +32,7 @@ from lakelog.model.spark_functions import F
 from lakelog.model.topic_log import TopicLog
 from lakelog.model.warning import log_warning
 from lakelog.quality import quarantine
-from lakelog.recovery.revert import changes
+from lakelog.recovery.revert import carried, changes
 from lakelog.recovery.revert.changes import Changes
 from lakelog.recovery.revert.entries import plan_entries
 from lakelog.recovery.revert.kept import PLACE, Kept
@@ -107,12 +108,17 @@ def _run_steps(log: TopicLog, intent: Intent, planned: Changes | None, now: int)
                 continue
             committed = planned
         kept = committed.kept if committed else changes.find_kept_again(log, TopicState(progress, end), target)
+        corrections = (
+            committed.corrections
+            if committed
+            else changes.find_corrections_again(log, TopicState(progress, end), target, intent.arguments["at"])
+        )
         _snapshot_if_needed(log, intent, end, now=now)
         removed = kept.exclude(_select_records(tables.read(log.spark, log.table), target))
         quarantine.add_removed(
             log, removed, target.rows, reason=quarantine.REVERTED, source=format_source(intent), now=now
         )
-        if _update_log(log, intent, end, target, kept, now=now):
+        if _update_log(log, intent, end, target, kept, now=now, corrections=corrections):
             return committed
 
 
@@ -142,7 +148,16 @@ def _snapshot_if_needed(log: TopicLog, intent: Intent, end: LogEnd, *, now: int)
         take.take_snapshot(log, progress, progress.version or 0, end, name=None, keep=None, note=note, now=now)
 
 
-def _update_log(log: TopicLog, intent: Intent, end: LogEnd, target: Target, kept: Kept, *, now: int) -> bool:
+def _update_log(
+    log: TopicLog,
+    intent: Intent,
+    end: LogEnd,
+    target: Target,
+    kept: Kept,
+    *,
+    now: int,
+    corrections: DataFrame | None = None,
+) -> bool:
     """Commit the last step. Return False if the log state has changed."""
     at = intent.arguments["at"]
     identity = uuid.uuid4().hex
@@ -179,6 +194,9 @@ def _update_log(log: TopicLog, intent: Intent, end: LogEnd, target: Target, kept
         # The commit deletes whole ranges, and inserts these again.
         records = _select_records(history.read_pinned(log.spark, log.table, end.version), target)
         rows = rows.unionByName(frames.checkpoint_lazily(records.join(kept.places, PLACE, "left_semi")))
+    if corrections is not None:
+        corrected, rows = carried.correct_log(log, end, target, rows, corrections)
+        removed += corrected
     return truncation.replace_rows(log, end, removed, rows, user_metadata=metadata)
 
 

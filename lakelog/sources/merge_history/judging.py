@@ -35,6 +35,7 @@ class TopicRules:
         has_tombstone_column: Returns whether it does so in ``_tombstone``. That takes a sample, so it is asked last.
         deletes_absent_keys: A key that leaves the source is deleted.
         only_inserts: Every value column is insert-only.
+        flag: The column that flags deleted rows, if the topic has soft deletes.
     """
 
     keys: Sequence[str]
@@ -46,6 +47,7 @@ class TopicRules:
     has_tombstone_column: Callable[[], bool] = field(default=lambda: False)
     deletes_absent_keys: bool = False
     only_inserts: bool = False
+    flag: str | None = None
 
 
 def judge_statements(
@@ -134,16 +136,25 @@ class _Judge:
         return [usual, *map(self._judge_term, terms)]
 
     def _judge_absent_keys(self, clause: Clause) -> str:
-        if clause.action != "DELETE":
-            raise _Unapplied("lakelog never updates a row because the source lacks its key.")
+        flag = self._rules.flag
+        if clause.action != "DELETE" and flag is None:
+            raise _Unapplied(
+                "lakelog updates no row because the source lacks its key, unless it has soft deletes. If the clause"
+                f" flags such rows, name that column in {name_option('soft_delete')} at the start of the trial."
+            )
         if not self._rules.deletes_absent_keys:
             raise _Unapplied(
                 f"lakelog keeps a key that the source lacks. To delete it, use {name_option('sync')} for files, or"
                 " removed_rows=delete for a Delta table."
             )
-        if clause.condition is not None:
+        if clause.condition is not None and not self._tests_flag(clause.condition):
             raise _Unapplied("lakelog deletes every key that the source lacks, whatever its row contains.")
-        return "deletes a key that the source lacks"
+        return f"flags a key that the source lacks in {flag}" if flag else "deletes a key that the source lacks"
+
+    def _tests_flag(self, condition: Condition) -> bool:
+        """Return whether a condition only asks whether the table's row is flagged."""
+        flag = self._rules.flag
+        return flag is not None and _list_names(condition) == {fold_name(flag)} and not self._reads(SOURCE, condition)
 
     def _judge_delete(self, terms: Sequence[Condition]) -> list[str]:
         rules = self._rules
@@ -212,7 +223,7 @@ class _Judge:
         """Judge a condition on the source's row alone, or on the table's."""
         rules = self._rules
         names = _list_names(term)
-        if names <= _fold(rules.keys) and _tests_for_null(term):
+        if (names <= _fold(rules.keys) and _tests_for_null(term)) or self._tests_flag(term):
             return ""
         if self._reads(TARGET, term):
             raise _Unapplied(f"{NO_EQUIVALENT}.")

@@ -6,6 +6,7 @@ import functools
 from collections.abc import Callable, Mapping, Sequence
 from typing import TYPE_CHECKING, Any
 
+from lakelog.latest.soft_deletes import find_flag
 from lakelog.metadata.commit_metadata import get_metadata, preserves_data
 from lakelog.model.column_settings import select_columns
 from lakelog.model.config import INSERT_ONLY_COLUMNS, KEPT_COLUMNS, UNPUBLISHED_COLUMNS
@@ -14,7 +15,7 @@ from lakelog.model.names import TableRef
 from lakelog.model.results.previews import MergeClause
 from lakelog.sources.files.settings import DirectorySettings
 from lakelog.sources.merge_history.judging import TopicRules, judge_statements
-from lakelog.sources.merge_history.statements import parse_statement, select_current
+from lakelog.sources.merge_history.statements import Statement, parse_statement, select_current
 from lakelog.sources.protocol import Source
 from lakelog.sources.sampled_input import has_tombstone_column
 from lakelog.sources.table.commits import Commit
@@ -38,6 +39,7 @@ def collect_rules(
     order: Sequence[str],
     only_inserts: bool,
     has_tombstone_column: Callable[[], bool],
+    flag: str | None = None,
 ) -> TopicRules:
     """Collect the choices that can stand for a clause. A condition of any source counts."""
     mappings = [source.mapping for source in sources]
@@ -51,6 +53,7 @@ def collect_rules(
         has_tombstone_column=functools.cache(has_tombstone_column),
         deletes_absent_keys=any(map(_deletes_absent_keys, sources)),
         only_inserts=only_inserts,
+        flag=flag,
     )
 
 
@@ -64,6 +67,7 @@ def read_rules(log: TopicLog, sources: Sequence[Source]) -> TopicRules:
         order=log.rule.columns,
         only_inserts=set(values) <= {*fixed, *log.rule.columns} and bool(log.config.names(INSERT_ONLY_COLUMNS)),
         has_tombstone_column=lambda: has_tombstone_column(log.spark, log.name, sources, log.types),
+        flag=flag.name if (flag := find_flag(log)) else None,
     )
 
 
@@ -90,15 +94,25 @@ def review_clauses(spark: SparkSession, table: TableRef, rules: TopicRules) -> l
     return review_history(tables.read_history(spark, table, READ_COMMITS), columns, rules)
 
 
-def review_history(history: Sequence[Any], columns: Mapping[str, str], rules: TopicRules) -> list[MergeClause]:
-    """Judge the clauses in the rows of a history, which start at the newest. lakelog's own commits do not count."""
+def read_statements(spark: SparkSession, table: TableRef, columns: Mapping[str, str]) -> list[Statement]:
+    """Return the MERGE statements that a table's job still runs. ``columns`` are the table's, with their SQL types."""
+    return select_current(_parse_writes(tables.read_history(spark, table, READ_COMMITS), columns)[1])
+
+
+def _parse_writes(history: Sequence[Any], columns: Mapping[str, str]) -> tuple[list[Commit], list[Statement]]:
+    """Return the other writers' newest commits, and the statements among them."""
     writes = [Commit(row) for row in history if not (preserves_data(row) or get_metadata(row))][:EXAMINED_WRITES]
     parsed = [
         parse_statement(commit.version, commit.row["operationParameters"] or {}, columns)
         for commit in writes
         if commit.operation == "MERGE"
     ]
-    statements = [statement for statement in parsed if statement is not None]
+    return writes, [statement for statement in parsed if statement is not None]
+
+
+def review_history(history: Sequence[Any], columns: Mapping[str, str], rules: TopicRules) -> list[MergeClause]:
+    """Judge the clauses in the rows of a history, which start at the newest. lakelog's own commits do not count."""
+    writes, statements = _parse_writes(history, columns)
     if not statements:
         return []
     later = [commit for commit in writes if commit.version >= statements[-1].version]

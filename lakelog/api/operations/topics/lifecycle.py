@@ -18,8 +18,9 @@ from lakelog.maintenance import create, delete
 from lakelog.maintenance.transfer import load, manifest, replaced_rows
 from lakelog.metadata import snapshot_registry
 from lakelog.metadata.tail import scan_log_end
+from lakelog.model import soft_deletes
 from lakelog.model.arguments import is_int, validate_settings
-from lakelog.model.column_settings import validate_column_settings
+from lakelog.model.column_settings import validate_column_settings, validate_flag
 from lakelog.model.config import SETTINGS, TopicConfig, parse
 from lakelog.model.log_state import DELETE
 from lakelog.model.names import TableRef, check_topic_name, resolve_root
@@ -86,6 +87,8 @@ def create_topic(
     list_flat_columns(types.key, types.value)
     OrderingRule.from_config(settings).version_type(types.value)
     validate_column_settings(settings, types.value, config or {})
+    if soft_deletes.SETTING in stored:
+        validate_flag(settings, types)
     target.require_separate(context.spark, context.root, name, settings.text(target.SETTING))
     if not is_lake:
         context.table.create()
