@@ -88,7 +88,8 @@ class Model:
     @property
     def rows(self):
         """The published table."""
-        return compute_rows(self.source.kind, [change for change in self.shown if change not in self.erased])
+        changes = [change for change in self.shown if change not in self.erased]
+        return (compute_soft_rows if self.source.is_soft else compute_rows)(self.source.kind, changes)
 
     @property
     def numbers(self):
@@ -105,6 +106,8 @@ class Model:
 
     def list_changes(self, state):
         """List the changes of a state in the order of their arrival. A dump replaces all before it."""
+        if self.source.kind == DUMPS and self.source.is_soft:
+            return tuple(change for change in spell_out_deletes(state.loads) if change not in self.erased)
         loads = state.loads[-1:] if self.source.kind == DUMPS else state.loads
         return tuple(change for load in loads for change in load.changes if change not in self.erased)
 
@@ -133,6 +136,34 @@ def find_winners(kind, changes):
     """Return the latest change of each key, which may be a delete."""
     ranked = sorted(changes, key=lambda change: change.rev) if kind == ORDERED else changes
     return {change.id: change for change in ranked}
+
+
+def spell_out_deletes(dumps):
+    """Yield the changes of all dumps, with a delete for each key that one of them lacks."""
+    live = set()
+    for dump in dumps:
+        yield from dump.changes
+        if dump.numbers:
+            yield from (Change(key, 0, 0, "D") for key in sorted(live - {change.id for change in dump.changes}))
+        live = {key for key, change in find_winners(DUMPS, dump.changes).items() if change.op != "D"}
+
+
+def find_last_values(kind, changes):
+    """Return each key's last upsert that was not late when it arrived. A soft delete keeps its values."""
+    winners = {}
+    upserts = {}
+    for change in changes:
+        if kind != ORDERED or change.rev >= winners.get(change.id, change).rev:
+            winners[change.id] = change
+            if change.op != "D":
+                upserts[change.id] = change
+    return upserts
+
+
+def compute_soft_rows(kind, changes):
+    """Return the key, the quantity and the flag of each row, sorted."""
+    winners = find_winners(kind, changes)
+    return sorted((key, change.qty, winners[key].op == "D") for key, change in find_last_values(kind, changes).items())
 
 
 def compute_rows(kind, changes):

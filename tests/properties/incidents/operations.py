@@ -9,7 +9,16 @@ from dataclasses import replace
 from typing import Any, NamedTuple
 
 from tests.properties.incidents.deliveries import SHARED_KEYS, deliver
-from tests.properties.incidents.model import Change, Erasure, Load, Model, State, compute_rows, find_winners
+from tests.properties.incidents.model import (
+    Change,
+    Erasure,
+    Load,
+    Model,
+    State,
+    compute_rows,
+    find_last_values,
+    find_winners,
+)
 from tests.properties.incidents.sources import CURRENT_ROWS, DUMPS, EVENTS, FILES, LAST_BATCH, ORDERED
 
 # The tables of which `repair` loses a data file.
@@ -136,12 +145,35 @@ def replace_topic(model, random):
     winners = find_winners(source.kind, model.list_changes(model.state)).values()
     # Without an ordering column, a delete has nothing to defend itself with against older changes.
     lost = [change for change in winners if change not in from_source and (change.op != "D" or source.kind == ORDERED)]
-    loads = (Load(frozenset(), tuple(lost)),) if lost and source.kind != DUMPS else ()
+    lost = [] if source.kind == DUMPS else lost
+    if source.is_soft:
+        flagged = _list_lost_flagged(model, from_source)
+        lost = [*flagged, *(change for change in lost if change not in flagged)]
+    loads = (Load(frozenset(), tuple(lost)),) if lost else ()
     if not loads and not readable - reverted:
         return
     state = State(loads, (model.numbers - readable) | reverted, reverted)
     replaced = replace(model, state=state, gone=gone - readable, compacted=frozenset(), is_reloading=True)
     yield Outcome(None, replaced.forget_past())
+
+
+def _list_lost_flagged(model, from_source):
+    """List the upsert and the delete of each flagged row that a replacement keeps.
+
+    Files are not read for that, so a folder keeps all such rows as soon as any may be lost.
+    """
+    source = model.source
+    changes = model.list_changes(model.state)
+    winners = find_winners(source.kind, changes)
+    pairs = [
+        (row, winners[key]) for key, row in find_last_values(source.kind, changes).items() if winners[key].op == "D"
+    ]
+    if source.keeps == FILES:
+        is_whole = all(load.numbers and not load.numbers & model.gone for load in model.state.loads)
+        pairs = [] if is_whole and source.kind != DUMPS else pairs
+    elif source.keeps != CURRENT_ROWS:
+        pairs = [pair for pair in pairs if not from_source.issuperset(pair)]
+    return [change for pair in pairs for change in pair]
 
 
 def copy(model, random):
@@ -171,8 +203,13 @@ def erase(model, random):
     unread = set(model.list_delivered(model.numbers - seen)).difference(model.shown)
     spared = {change.id for change in unread} | {erasure.key for erasure in model.erasures}
     in_source = dict(compute_rows(kind, model.list_delivered(model.state.loaded - model.gone)))
-    for row in sorted(find_winners(kind, model.shown).values(), key=lambda row: row.id in in_source):
-        if row.op != "D" and row.id in SHARED_KEYS and row.id not in spared:
+    published = {row[0] for row in model.rows}
+
+    def rate(row):
+        return row.op == "D", row.id in in_source
+
+    for row in sorted(find_winners(kind, model.shown).values(), key=rate):
+        if row.id in published and row.id in SHARED_KEYS and row.id not in spared:
             erased = model.erased.union(change for change in model.list_delivered(model.numbers) if change.id == row.id)
             erasures = (*model.erasures, Erasure(row.id, row.rev, len(model.deliveries)))
             yield Outcome(row.id, replace(model, erased=erased, erasures=erasures))

@@ -20,6 +20,7 @@ class Source(NamedTuple):
     Attributes:
         reverts_runs: A revert takes out all that a run has read, and not a single delivery.
         is_adopted: The topic starts from the table of another job, which has merged the first delivery.
+        is_soft: The topic has soft deletes.
     """
 
     name: str
@@ -27,6 +28,7 @@ class Source(NamedTuple):
     keeps: str
     reverts_runs: bool = False
     is_adopted: bool = False
+    is_soft: bool = False
 
 
 FOLDER = Source("folder", ORDERED, FILES)
