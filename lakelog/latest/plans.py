@@ -52,7 +52,6 @@ class Plan(Enum):
     TRACE_RESTORE = "changes from bitmaps of two versions"
     COMPARE_ALL = "comparison of all rows"
     NARROW_BY_LITERAL = "scan with a filter of keys"
-    NARROW_BY_BITMAPS = "scan joined with bitmaps of keys"
     NARROW_BY_JOIN = "scan joined with the keys"
     # Committing a publish.
     PUBLISH_FILL = "first publish"

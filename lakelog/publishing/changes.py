@@ -25,10 +25,9 @@ if TYPE_CHECKING:
 MAX_FILTERED_CHANGES = 100_000
 # A MERGE's condition has a bitmap of up to this many keys. That adds at most 2.8 MB to the statement.
 MAX_BITMAP_CHANGES = 2_000_000
-# Outside a MERGE, keys that are not collected are hashed into a table of bitmaps. Each row has this many words of
-# 64 bits, for about this many keys.
-BITMAP_WORDS = 8
-KEYS_PER_BITMAP = 8
+# A bitmap of up to this many keys is cheap. A larger one pays off only in a table with many rows for each change.
+CHEAP_BITMAP_CHANGES = 50_000
+MIN_ROWS_PER_FILTERED_CHANGE = 10
 # Spark takes this many bytes for each field of a row, even for a NULL.
 FIELD_BYTES = 8
 
@@ -103,6 +102,10 @@ class Changes:
         ]
         return " AND ".join(conditions) or "TRUE"
 
+    def is_worth_filtering(self, table_rows: int) -> bool:
+        """Return whether `build_hash_filter` costs a MERGE less than shuffling the rows that it excludes."""
+        return self.count <= max(CHEAP_BITMAP_CHANGES, table_rows // MIN_ROWS_PER_FILTERED_CHANGE)
+
     def build_hash_filter(self, key_sql: Sequence[str]) -> str:
         """Build a condition on the expressions of a key that matches every changed key, and few others.
 
@@ -114,25 +117,14 @@ class Changes:
         return build_bitmap_filter(_build_hash_sql(key_sql), hashes)
 
     def narrow(self, log: TopicLog, rows: DataFrame, key_sql: Sequence[str]) -> DataFrame:
-        """Keep the rows of a table that have a changed key, and few others. Only a plain plan may shuffle the table."""
+        """Keep the rows of a table that have a changed key, and few others. Very many changes shuffle the table."""
         rows = rows.filter(self.build_range_filter(key_sql))
         if plans.choose(log, Plan.NARROW_BY_LITERAL, if_cheaper=self.hashes is not None):
             return rows.filter(self.build_hash_filter(key_sql))
-        if plans.choose(log, Plan.NARROW_BY_BITMAPS):
-            return self._narrow_by_bitmaps(rows, key_sql)
         plans.record(Plan.NARROW_BY_JOIN)
         hashes = self.rows.selectExpr(f"{_build_hash_sql([key.path for key in self.keys])} AS _lakelog_hash")
         hashes = F.broadcast(hashes) if self.count <= limits.BROADCAST_MAX_ROWS else hashes
         return rows.join(hashes, F.expr(f"_lakelog_hash = {_build_hash_sql(key_sql)}"), "left_semi")
-
-    def _narrow_by_bitmaps(self, rows: DataFrame, key_sql: Sequence[str]) -> DataFrame:
-        slots = 1 + min(self.count // KEYS_PER_BITMAP, limits.BROADCAST_MAX_ROWS)
-        changed = self.rows.selectExpr(f"{_build_bit_sql([key.path for key in self.keys], slots)} AS place")
-        words = [f"bit_or(if(place.word = {word}, shiftleft(1L, place.bit), 0L))" for word in range(BITMAP_WORDS)]
-        bitmaps = changed.groupBy("place.slot").agg(F.expr(f"array({', '.join(words)})"))
-        place = _build_bit_sql(key_sql, slots)
-        is_set = f"_lakelog_slot = {place}.slot AND getbit(_lakelog_words[{place}.word], {place}.bit) = 1"
-        return rows.join(F.broadcast(bitmaps.toDF("_lakelog_slot", "_lakelog_words")), F.expr(is_set), "left_semi")
 
 
 def _build_total_bytes_sql(schema: StructType) -> str:
@@ -145,12 +137,3 @@ def _build_total_bytes_sql(schema: StructType) -> str:
 
 def _build_hash_sql(key_sql: Sequence[str]) -> str:
     return f"xxhash64({', '.join(key_sql)})"
-
-
-def _build_bit_sql(key_sql: Sequence[str], slots: int) -> str:
-    """Locate a key's bit in a table of bitmaps, as a struct of its ``slot``, ``word`` and ``bit``."""
-    key_hash = _build_hash_sql(key_sql)
-    return (
-        f"struct(pmod(shiftright({key_hash}, 16), {slots}) AS slot,"
-        f" int(pmod(shiftright({key_hash}, 6), {BITMAP_WORDS})) AS word, int({key_hash} & 63) AS bit)"
-    )

@@ -216,7 +216,8 @@ def _run_merge(attempt: Attempt, changes: Changes, conversion: Conversion) -> No
     if not attempt.is_small:
         conditions.append(changes.build_range_filter(key_sql))
         can_filter = attempt.layout.has_vectors and changes.count <= MAX_BITMAP_CHANGES
-        if can_filter and plans.choose(attempt.log, Plan.PUBLISH_FILTERED):
+        is_cheaper = changes.is_worth_filtering(attempt.table_rows)
+        if can_filter and plans.choose(attempt.log, Plan.PUBLISH_FILTERED, if_cheaper=is_cheaper):
             # Delta then shuffles only the rows that pass this filter, and not their whole files.
             conditions.append(changes.build_hash_filter(key_sql))
             conf |= PRINTING_CONF

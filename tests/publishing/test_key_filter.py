@@ -90,3 +90,12 @@ def test_the_filter_finds_keys_of_every_type_and_stays_out_of_the_history(spark,
         predicate = commit["operationParameters"]["predicate"]
         assert "least(" in predicate
         assert len(predicate) < 5000, "the filter alone takes 8 KB"
+
+
+@pytest.mark.parametrize(
+    ("count", "table_rows", "is_filtered"),
+    [(10_000, 20_000, True), (150_000, 1_000_000, False), (500_000, 10_000_000, True), (2_000_000, 10_000_000, False)],
+)
+def test_many_changes_are_filtered_only_if_they_are_a_small_share_of_the_table(count, table_rows, is_filtered):
+    many = changes.Changes(rows=None, keys=[], count=count, hashes=None, ranges={}, has_null=False)
+    assert many.is_worth_filtering(table_rows) is is_filtered

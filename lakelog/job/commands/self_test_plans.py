@@ -63,7 +63,7 @@ ROUNDS = (
     Round("small", (Plan.PUBLISH_SMALL, Plan.COMPARE_IN_ONE_TASK, Plan.OVERWRITE_SMALL)),
     Round("offsets", (Plan.REPLACE_OFFSETS, Plan.NARROW_BY_LITERAL)),
     Round("keys", (Plan.REPLACE_KEYS,), needs_vectors=True),
-    Round("key range", (Plan.OVERWRITE_RANGE, Plan.RANK_BY_SHUFFLE, Plan.NARROW_BY_BITMAPS)),
+    Round("key range", (Plan.OVERWRITE_RANGE, Plan.RANK_BY_SHUFFLE)),
     Round("filters", (Plan.MERGE_FILTERED, Plan.PUBLISH_FILTERED), needs_vectors=True),
     Round("plain", (Plan.MERGE, Plan.COMPARE_BY_JOINS, Plan.NARROW_BY_JOIN, Plan.PUBLISH_MERGE)),
     Round("undo", (Plan.TRACE_RESTORE, Plan.REVERT_OFFSETS), reverts=True),
