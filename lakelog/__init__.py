@@ -104,6 +104,7 @@ if TYPE_CHECKING:
         WhatIf,
     )
     from lakelog.model.results.databases import Compared, ComparedWithTable, DatabaseReport
+    from lakelog.model.transform import Delivery
     from lakelog.sources.streaming import BatchAppender
     from lakelog.storage.deltars.rows import Rows
     from lakelog.storage.session import local_session
@@ -117,6 +118,7 @@ _HOMES = {
     "Compared": "model.results.databases",
     "ComparedWithTable": "model.results.databases",
     "DatabaseReport": "model.results.databases",
+    "Delivery": "model.transform",
     "Fetched": "log.read",
     "Lake": "lake.lake",
     "Load": "model.loads",
@@ -144,6 +146,7 @@ __all__ = [
     "Conflict",
     "Damaged",
     "DatabaseReport",
+    "Delivery",
     "Dropped",
     "Erased",
     "ExpectedOffsetMismatch",

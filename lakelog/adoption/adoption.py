@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import contextlib
 import functools
+import json
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, replace
 from typing import TYPE_CHECKING, Any
@@ -31,7 +32,7 @@ from lakelog.model.results.databases import ComparedWithTable
 from lakelog.model.results.result import format_warnings
 from lakelog.model.text import format_count
 from lakelog.model.toml_tables import flatten_table
-from lakelog.model.topic_properties import ADOPTED_TABLE
+from lakelog.model.topic_properties import ADOPTED_TABLE, UNSTORED_COLUMNS
 from lakelog.publishing import target
 from lakelog.publishing.adoption import ExistingTable, count_rows, examine, list_notes
 from lakelog.setup import kept_options
@@ -84,6 +85,7 @@ class Adoption(Course):
         self._options = options
         self._lake = store.open_lake()
         self._notes: list[str] = []
+        self._unstored: list[str] = []
 
     def draft(self, request: SetupRequest) -> Section:
         """Take the columns from the table, and the source from a sample or from the trial."""
@@ -98,6 +100,8 @@ class Adoption(Course):
         section = self._recall(self._topic) if self._topic and self.is_repeated else self._derive_section()
         self._left_out = LeftOut(self._existing, self._options.ignore_columns)
         self.properties = {**self.store.remember(request, section, None), ADOPTED_TABLE: str(self._table)}
+        if self._unstored:
+            self.properties[UNSTORED_COLUMNS] = json.dumps(self._unstored)
         return self._add_to_existing(section)
 
     def _require_allowed(self) -> None:
@@ -156,6 +160,10 @@ class Adoption(Course):
         settings |= self._request.settings
         stored = set(map(fold_name, [*existing.definition.schema.names, *existing.order_by, UNUSED_FIELD]))
         others = [name for name in source_types if fold_name(name) not in stored]
+        if self._request.source.transform is not None:
+            # A run warns only of the columns that the function did not return yet.
+            kept = set(map(fold_name, [*existing.keys, *existing.values]))
+            self._unstored = [name for name in source_types if fold_name(name) not in kept]
         if others and settings["unknown.columns"] == "ignore":
             self._notes.append(f"The table lacks the source's {', '.join(others)}, which the topic leaves out.")
         section = {

@@ -221,6 +221,10 @@ TAKEOVER = _declare("takeover", _parse_object, replace=DERIVE, copy=DERIVE, expo
 ADOPTED_TABLE = _declare("adopted.table", str, replace=KEEP, copy=KEEP, export=KEEP, rebuild=KEEP, repair=KEEP)
 # By source, a digest of each code that its transform has had during the trial.
 TRIAL_CODE = _declare("trial.code", _parse_object, replace=DROP, copy=KEEP, export=KEEP, rebuild=KEEP, repair=KEEP)
+# The columns that a transform returns and the adopted table lacks, of which the user has been told.
+UNSTORED_COLUMNS = _declare(
+    "unstored.columns", _parse_list, replace=KEEP, copy=KEEP, export=KEEP, rebuild=KEEP, repair=KEEP
+)
 # The newest adopted version: the name, type and text of each ordering column. A replacement loads the older records
 # too, which would all count as late.
 NEWEST_ADOPTED = _declare("adopted", _parse_list, replace=DROP, copy=DERIVE, export=KEEP, rebuild=DERIVE, repair=KEEP)

@@ -2,24 +2,33 @@
 
 from __future__ import annotations
 
+import math
 import os
+import sys
 from collections.abc import Mapping, Sequence
 from pathlib import Path
 from typing import Any
 
-from lakelog.errors import NOTHING_WRITTEN, InvalidRequest
+from lakelog.errors import NOTHING_WRITTEN, InvalidConfig, InvalidRequest
 from lakelog.ingest.messages.decoding import normalize_decode
 from lakelog.job.config.settings import to_toml_types
 from lakelog.job.config.source_options import parse_decode_option
 from lakelog.model import config
 from lakelog.model.config import did_you_mean
 from lakelog.model.toml_tables import SettingType, flatten_table
+from lakelog.model.toml_text import format_value
+from lakelog.model.transform import TRANSFORM_ARGS
 from lakelog.setup.init import NONE
 from lakelog.sources.configured import COMMON_SETTINGS
 from lakelog.sources.files.options import FOLDER_OPTIONS
 from lakelog.sources.files.settings import DirectorySettings
 from lakelog.sources.kafka.settings import KafkaSettings
 from lakelog.sources.table.settings import TableSettings
+
+if sys.version_info >= (3, 11):
+    import tomllib
+else:
+    import tomli as tomllib
 
 # The keywords that become settings of the source. Its location and the choices have arguments of their own.
 SOURCE_KEYWORDS: dict[str, SettingType] = {
@@ -64,7 +73,7 @@ def parse_source_keywords(keywords: Mapping[str, Any]) -> dict[str, Any]:
             )
         is_negatable = name in FOLDER_OPTIONS and FOLDER_OPTIONS[name].negatable
         if value is not None and (value is not False or is_negatable):
-            settings[name] = to_toml_types(value)
+            settings |= to_toml_types({name: value})
     if isinstance(decode := settings.get("decode"), str):
         settings["decode"] = parse_decode_option(decode, Path.cwd())
     elif decode is not None:
@@ -78,6 +87,9 @@ def parse_source_assignments(assignments: Mapping[str, str | None]) -> dict[str,
     for path, text in assignments.items():
         name, _, entry = path.partition(".")
         expected = int if name == "starting_offsets" else SOURCE_KEYWORDS.get(name)
+        if name == TRANSFORM_ARGS and entry and isinstance(keywords.setdefault(name, {}), dict):
+            _assign_argument(keywords[name], entry, text or "")
+            continue
         value: object = text
         if expected is bool and text in ("true", "false"):
             value = text == "true"
@@ -88,6 +100,27 @@ def parse_source_assignments(assignments: Mapping[str, str | None]) -> dict[str,
         else:
             keywords[name] = value
     return keywords
+
+
+def _assign_argument(arguments: dict[str, Any], path: str, text: str) -> None:
+    """Set one of a transform's arguments. ``renames.zip`` is an entry of the table ``renames``."""
+    name, _, entry = path.partition(".")
+    if not entry:
+        arguments[name] = _parse_argument(text)
+    elif isinstance(arguments.setdefault(name, {}), dict):
+        _assign_argument(arguments[name], entry, text)
+    else:
+        raise InvalidConfig(f"{TRANSFORM_ARGS}: {name} is given both a value and the entry {entry}.", setting=name)
+
+
+def _parse_argument(text: str) -> object:
+    """Read TOML's booleans, numbers, arrays, tables and quoted strings. Anything else is text, such as 007 or 1.10."""
+    try:
+        value = tomllib.loads(f"value = {text}")["value"]
+    except tomllib.TOMLDecodeError:
+        return text
+    is_exact_number = isinstance(value, (int, float)) and math.isfinite(value) and format_value(value) == text
+    return value if is_exact_number or isinstance(value, (str, list, dict)) else text
 
 
 def parse_topic_settings(settings: object, folder: Path) -> dict[str, Any]:

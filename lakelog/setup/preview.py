@@ -47,7 +47,7 @@ def preview_transform(
         sample = sampler.read(list(source.mapping.trace_columns(dict.fromkeys(keys))), ())
     except InvalidRequest:
         return None
-    transformed = transform_sample(sampler, sample, source.transform).sample
+    transformed = transform_sample(sampler, sample, source.transform, adopted, fits_types=False).sample
     results = [
         result for open_result in transformed.inputs.values() if isinstance(result := open_result(), TransformedInput)
     ]

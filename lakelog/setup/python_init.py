@@ -22,7 +22,7 @@ from lakelog.model.ordering import add_order_by
 from lakelog.model.records import format_ddl
 from lakelog.model.text import hints_for_config
 from lakelog.model.topic_properties import SETTLED
-from lakelog.model.transform import INPUT_TYPES, TRANSFORM, Transform
+from lakelog.model.transform import INPUT_TYPES, TRANSFORM, TRANSFORM_ARGS, Transform, digest_arguments
 from lakelog.model.warning import warn
 from lakelog.setup.init import ADJUSTABLE, NONE, Choices, split_names
 from lakelog.setup.kept_options import CHOICES, keep_options, warn_of_dropped
@@ -184,13 +184,20 @@ def _format_settled(request: SetupRequest, source: Mapping[str, Any]) -> str:
 def _select_options(source: Mapping[str, Any]) -> dict[str, Any]:
     """Return the settings of a source that `Lake.init` has keywords for, except those that may hold secrets."""
     return {
-        name: str(Transform(value)) if name == TRANSFORM else value
+        name: _describe_option(name, value)
         for name, value in source.items()
         if name in KEYWORDS
         and name not in ("decode", "options")
         and value is not False
         and (name, value) != ("select", "*")
     }
+
+
+def _describe_option(name: str, value: Any) -> Any:
+    if name == TRANSFORM_ARGS:
+        # An argument may be a secret, such as the salt of a hash.
+        return f"{', '.join(sorted(value))} (digest {digest_arguments(value)[:8]})"
+    return str(Transform(value)) if name == TRANSFORM else value
 
 
 def _warn_of_changed_options(context: TopicContext, source: Mapping[str, Any]) -> None:

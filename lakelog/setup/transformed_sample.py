@@ -15,6 +15,7 @@ from lakelog.ingest.inputs.opening import FileOptions
 from lakelog.ingest.inputs.plans import explain_frame
 from lakelog.ingest.inputs.tabular import CORRUPT, PROBLEM, TabularInput
 from lakelog.ingest.messages.kafka import DerivedTopic
+from lakelog.ingest.transforms import file_names
 from lakelog.ingest.transforms.applying import TransformedInput, open_records
 from lakelog.ingest.transforms.plan_warnings import list_plan_warnings
 from lakelog.ingest.transforms.volatile import examine_transform
@@ -24,7 +25,7 @@ from lakelog.model.mapping import RowMapping
 from lakelog.model.names import quote_identifier
 from lakelog.model.records import FLAT_FIELDS, Types, format_ddl, make_nullable
 from lakelog.model.results.previews import ColumnDifferences
-from lakelog.model.transform import INPUT_TYPES, TRANSFORM, Deliveries, Transform
+from lakelog.model.transform import INPUT_TYPES, TRANSFORM, Transform
 from lakelog.model.widening import add_fields, build_struct, map_leaves
 from lakelog.publishing.adoption import ExistingTable
 from lakelog.setup.adopted_rows import compare_with_table
@@ -48,14 +49,20 @@ class TransformedSample(NamedTuple):
 
 
 def transform_sample(
-    sampler: Sampler[Any], sample: Sample | DerivedTopic, transform: Transform, adopted: ExistingTable | None = None
+    sampler: Sampler[Any],
+    sample: Sample | DerivedTopic,
+    transform: Transform,
+    adopted: ExistingTable | None = None,
+    *,
+    fits_types: bool = True,
 ) -> TransformedSample:
-    """Settle the types of the input, and run the function on each sampled layout.
+    """Settle the types of the input, and run the function on the sampled deliveries.
 
     No date or number format is proposed afterwards, because the function may parse such text itself.
 
     Args:
         adopted: The table that the topic adopts, if any.
+        fits_types: Choose the types with which the function reproduces that table.
 
     Raises:
         InvalidRequest: The function fails, or the source has change events.
@@ -66,20 +73,22 @@ def transform_sample(
             effect=NOTHING_WRITTEN,
             fix=f"Leave out {name_option(TRANSFORM)}, and transform the published table instead.",
         )
-    inputs = sampler.open_inputs(sample)
+    deliveries = sampler.open_deliveries(sample, is_adopted=adopted is not None)
+    inputs = {name: layout.records for name, layout in deliveries.items()}
+    fitted = adopted if fits_types else None
     input_types = _choose_input_types(sample, inputs, transform.input_types)
     settled = set(map(fold_name, [*transform.input_types, *sample.stated]))
-    if adopted is not None:
-        input_types |= dict.fromkeys(_list_stored_texts(input_types, inputs, adopted.topic_columns, settled), "STRING")
+    if fitted is not None:
+        input_types |= dict.fromkeys(_list_stored_texts(input_types, inputs, fitted.topic_columns, settled), "STRING")
     warnings = [*sample.warnings, *_describe_empty_columns(sample, input_types, transform.input_types)]
     types = Types(build_struct({name: sample.schema[name].dataType for name in sample.key_columns}), sample.schema)
 
     def run(changes: Mapping[str, str]) -> dict[str, TransformedInput]:
         typed = replace(transform, input_types={**input_types, **changes})
         results = {}
-        for name, records in inputs.items():
-            deliveries = Deliveries(records, typed, max_rows=SAMPLE_ROWS)
-            result = open_records(sampler.start_spark(), deliveries, FileOptions(), types)
+        for name, layout in deliveries.items():
+            sampled = replace(layout, transform=typed, max_rows=SAMPLE_ROWS)
+            result = open_records(sampler.start_spark(), sampled, FileOptions(), types)
             assert isinstance(result, TransformedInput)
             results[name] = result
         return results
@@ -87,15 +96,18 @@ def transform_sample(
     results = run({})
     notes = []
     guessed = {name: text for name, text in input_types.items() if fold_name(name) not in settled}
-    if adopted is not None and (changes := _fit_to_table(run, results, guessed, sampler.source.mapping, adopted)):
+    if fitted is not None and (changes := _fit_to_table(run, results, guessed, sampler.source.mapping, fitted)):
         results = run(changes)
         input_types |= changes
         notes.append(
             f"The transform gets {', '.join(f'{name} as {text}' for name, text in changes.items())}, because it then"
-            f" reproduces more rows of {adopted.table}. That is stored in the source's {INPUT_TYPES}."
+            f" reproduces more rows of {fitted.table}. That is stored in the source's {INPUT_TYPES}."
         )
     for result in results.values():
-        warnings += list_plan_warnings(transform, explain_frame(result.call_again()))
+        file_names.check_mapping(transform, sampler.source.mapping, result.columns)
+        plan = explain_frame(result.call_again())
+        file_names.check_function(transform, plan)
+        warnings += list_plan_warnings(transform, plan)
     layouts = list(map(select_values, results.values()))
     schema: Any = functools.reduce(add_fields, [make_nullable(clean_names(rows.schema)) for rows in layouts])
     transformed = replace(

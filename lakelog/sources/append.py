@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Sequence
+from dataclasses import replace
 from typing import TYPE_CHECKING, Any
 
 from lakelog.errors import FencedEpoch, InvalidRequest, LakelogError, NotFound, Refused, extend_message
@@ -12,9 +13,10 @@ from lakelog.metadata.pause import TOPIC_PAUSED, obey_pause, stop_if_paused
 from lakelog.metadata.skipped_input import Skipped, read_skipped
 from lakelog.model.hints import spell_command
 from lakelog.model.results import Appended, Taken
-from lakelog.model.transform import Deliveries
+from lakelog.model.transform import Deliveries, Returned
 from lakelog.model.warning import log_warning
 from lakelog.sources.protocol import ProgressCallback, Source, ignore_progress
+from lakelog.sources.transform_report import report_transform
 from lakelog.storage import own_session
 
 if TYPE_CHECKING:
@@ -113,8 +115,10 @@ def try_append(
     from lakelog.sources.native_files import append_parquet
 
     result = None
+    returned: list[Returned] = []
     if isinstance(records, Deliveries):
         topic._require_session("append with a transform")
+        records = replace(records, on_result=returned.append)
     elif token is not None and not sync and not any(value for name, value in options.items() if name != "file_order"):
         result = append_parquet(topic, records, token, epoch)
     try:
@@ -124,7 +128,10 @@ def try_append(
             result = topic.append(records, token=token, epoch=epoch, **options)
     except FencedEpoch:
         return None
-    return None if result is None or result.repeated else result
+    if result is None or result.repeated:
+        return None
+    # An append that is attempted again computes the result again.
+    return report_transform(topic, records.transform, result, returned[-1]) if returned else result
 
 
 def try_record(topic: Topic, token: SourceToken, epoch: int) -> Appended | None:

@@ -16,8 +16,9 @@ from lakelog.errors import NOTHING_WRITTEN, InvalidConfig, InvalidRequest
 from lakelog.model.mapping import RowMapping
 from lakelog.model.names import TableRef, to_local_path
 from lakelog.model.results import Appended, Taken, TakenBatch
+from lakelog.model.results.writes import TransformedAppend
 from lakelog.model.toml_tables import SettingType
-from lakelog.model.transform import TRANSFORM, Deliveries, Transform
+from lakelog.model.transform import TRANSFORM, Deliveries, Delivery, Describe, Transform
 from lakelog.sources.remainder import Remainder
 
 if TYPE_CHECKING:
@@ -126,9 +127,14 @@ class Source(ABC):
         """Return the source with the mapping options that ``mapping`` sets."""
         return replace(self, mapping=replace(self.mapping, **mapping.arguments()))
 
-    def deliver(self, records: Any, **details: Any) -> Any:
-        """Return input as an append takes it: unchanged, or as `Deliveries` with these details for the transform."""
-        return records if self.transform is None else Deliveries(records, self.transform, **details)
+    def deliver(self, topic: str, records: Any, describe: Describe | None = None, **details: Any) -> Any:
+        """Return input as an append takes it: unchanged, or as `Deliveries` with these details for the transform.
+
+        Without ``describe``, a delivery has only the source's name.
+        """
+        if self.transform is None:
+            return records
+        return Deliveries(records, self.transform, describe or (lambda _: Delivery(topic, str(self))), **details)
 
     def _reject_with_transform(self, conflicts: Mapping[str, object]) -> None:
         """Raise `InvalidConfig` if the source has a transform, and a setting under which that could lose changes.
@@ -233,7 +239,7 @@ class Source(ABC):
 
 def build_batch(names: Sequence[str], result: Appended, size_bytes: int = 0) -> TakenBatch:
     """Describe one append of a source. ``names`` are its inputs, such as files or table versions."""
-    return TakenBatch(
+    batch = TakenBatch(
         list(names),
         size_bytes,
         result.version,
@@ -243,6 +249,9 @@ def build_batch(names: Sequence[str], result: Appended, size_bytes: int = 0) -> 
         result.run,
         result.warnings,
     )
+    if isinstance(result, TransformedAppend):
+        return replace(batch, rows_in=result.rows_in, rows_out=result.rows_out)
+    return batch
 
 
 def build_result(topic: str, source: Source, batches: Sequence[TakenBatch], **fields: Any) -> Taken:

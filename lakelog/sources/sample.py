@@ -17,6 +17,7 @@ from lakelog.ingest.messages.kafka import DerivedTopic
 from lakelog.ingest.options import ValueFormats
 from lakelog.ingest.request import RecordSource
 from lakelog.model.names import TableRef, quote_identifier
+from lakelog.model.transform import Deliveries
 from lakelog.model.widening import build_struct
 
 if TYPE_CHECKING:
@@ -154,8 +155,17 @@ class Sampler(ABC, Generic[SourceT]):
         """
 
     def open_inputs(self, sample: Sample) -> Mapping[str, TabularInput | RecordSource]:
-        """Open each sampled layout, so that a transform can be tried on it."""
+        """Open each sampled layout."""
         return {name: open_input() for name, open_input in sample.inputs.items()}
+
+    def open_deliveries(self, sample: Sample, *, is_adopted: bool) -> Mapping[str, Deliveries]:
+        """Open each sampled layout for the source's transform, divided into the deliveries that its loads will have.
+
+        Args:
+            is_adopted: The topic continues where another job has stopped.
+        """
+        source: Any = self.source
+        return {name: source.deliver(self.topic, records) for name, records in self.open_inputs(sample).items()}
 
     def find_dumps(self, sample: Sample, keys: Sequence[str]) -> str | None:
         """Say why each input looks like the whole table, or return None."""

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import contextlib
 from collections.abc import Iterator, Sequence
+from dataclasses import replace
 from typing import TYPE_CHECKING
 
 from lakelog.errors import LakelogError
@@ -35,11 +36,14 @@ def open_sample(spark: SparkSession, name: str, source: Source, types: Types) ->
     """Yield an input for each layout in the sample of a source of the topic ``name``."""
     sampler = source.create_sampler(name, lambda: spark)
     sample = sampler.read(list(source.mapping.trace_columns(dict.fromkeys(list_names("key", types.key)))), ())
-    for records in sampler.open_inputs(sample).values() if isinstance(sample, Sample) else ():
-        if source.transform is None:
-            yield records
-        else:
-            yield open_records(spark, source.deliver(records, max_rows=SAMPLE_ROWS), FileOptions(), types)
+    if not isinstance(sample, Sample):
+        return
+    if source.transform is None:
+        yield from sampler.open_inputs(sample).values()
+        return
+    # Only adoptions and comparisons with an old job look at a source in this way.
+    for deliveries in sampler.open_deliveries(sample, is_adopted=True).values():
+        yield open_records(spark, replace(deliveries, max_rows=SAMPLE_ROWS), FileOptions(), types)
 
 
 def has_tombstone_column(spark: SparkSession, name: str, sources: Sequence[Source], types: Types) -> bool:

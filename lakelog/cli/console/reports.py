@@ -40,7 +40,7 @@ from lakelog.model.results import (
     WhatIf,
 )
 from lakelog.model.results.runs import NOTHING
-from lakelog.model.results.steps import count_append_warnings, describe_unloaded_files
+from lakelog.model.results.steps import count_append_warnings, describe_transformed_rows, describe_unloaded_files
 from lakelog.model.text import format_count, format_size
 
 # The noun and the description for each tombstone counter of `Cleaned`.
@@ -200,6 +200,8 @@ def print_source_result(result: Taken) -> None:
             f"{result.topic}: appended {format_count(result.records, 'record')} in {inputs} from {result.source}"
             f"{previous}{format_offset_ranges(result.offsets)}"
         )
+        for phrase in describe_transformed_rows(result.to_dict()):
+            print_line(f"{result.topic}: {phrase}")
     else:
         print_line(f"{result.topic}: nothing new in {result.source}{previous}")
     print_quarantined(result.topic, result.quarantined)

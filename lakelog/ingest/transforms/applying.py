@@ -7,6 +7,8 @@ from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field, replace
 from typing import TYPE_CHECKING, Any, NamedTuple
 
+from lakelog.errors import InvalidRequest
+from lakelog.ingest.columns import fold_name
 from lakelog.ingest.inputs.flattening import expand_structs
 from lakelog.ingest.inputs.opening import FileOptions, open_input
 from lakelog.ingest.inputs.tabular import LINE, SRC, TabularInput, flatten_types
@@ -14,15 +16,17 @@ from lakelog.ingest.inputs.unordered import assign_blocks
 from lakelog.ingest.limits import MAX_RECORD_BYTES, check_schema
 from lakelog.ingest.options import ValueFormats
 from lakelog.ingest.request import RecordSource
-from lakelog.ingest.transforms import calls, positions, removed_keys
-from lakelog.ingest.transforms.delete_markers import describe_dropped_deletes, sum_with_markers
+from lakelog.ingest.transforms import calls, file_names, positions, removed_keys
+from lakelog.ingest.transforms.clock_columns import backdate
+from lakelog.ingest.transforms.delete_markers import ROWS_IN, describe_dropped_deletes, sum_with_markers
 from lakelog.ingest.transforms.failures import translate_evaluation_errors
 from lakelog.ingest.transforms.typed_rows import TypedRows, read_typed_rows
 from lakelog.model import limits
+from lakelog.model.mapping import RowMapping, find_references
 from lakelog.model.names import quote_identifier
 from lakelog.model.records import Types
 from lakelog.model.spark_functions import F
-from lakelog.model.transform import Deliveries, Transform
+from lakelog.model.transform import Deliveries, Delivery, Returned, Transform
 from lakelog.storage import frames, session_conf, tables
 from lakelog.storage.operation_conf import NO_CODEGEN_CONF, VALUE_CONF
 from lakelog.storage.session import count_cores
@@ -32,6 +36,7 @@ from lakelog.storage.workarounds import conf_requests
 
 if TYPE_CHECKING:
     from pyspark.sql import DataFrame, SparkSession
+    from pyspark.sql.types import DataType
 
 # A sample has at most this many of the first deliveries, and as many of the last.
 SAMPLED_DELIVERIES = 10
@@ -48,7 +53,8 @@ class TransformedInput(TabularInput):
         transform: The function.
         sample: Returns the rows that it was given for the largest delivery.
         call_on: Returns its query for some of those rows.
-        rows_in: The number of rows that the function was given. It is 0 for a table's version, which is not counted.
+        call_on_old_delivery: Likewise, as if the delivery were years old. None if the function does not ask for it.
+        rows_in: The number of rows that the function was given.
         rows_out: The number of rows that it returned.
     """
 
@@ -56,6 +62,7 @@ class TransformedInput(TabularInput):
     transform: Transform = field(kw_only=True)
     sample: Callable[[], DataFrame] = field(kw_only=True)
     call_on: Callable[[DataFrame], DataFrame] = field(kw_only=True)
+    call_on_old_delivery: Callable[[DataFrame], DataFrame | None] = field(kw_only=True)
     rows_in: int = field(default=0, kw_only=True)
     rows_out: int = field(default=0, kw_only=True)
 
@@ -82,7 +89,7 @@ def open_records(
         casts_like_merge: See `TabularInput`. The function of an adopted job relies on the casts of its MERGE.
 
     Raises:
-        InvalidConfig: The function cannot be imported.
+        InvalidConfig: The function cannot be imported, or the mapping asks for the file of a row.
         InvalidRequest: It has failed, or its result cannot be loaded safely.
 
     Cost: `read_typed_rows`, a call for each delivery, and one query for all of them, whose rows are kept.
@@ -94,7 +101,11 @@ def open_records(
         typed = read_typed_rows(spark, records, options, key, limit)
     application = _Application(records, typed, key)
     result = application.compute(options.mapping.delete_when)
+    file_names.check_mapping(records.transform, options.mapping, result.rows.columns)
     origin = typed.table.origin
+    if records.on_result is not None:
+        warnings = file_names.warn_of_function(records.transform, application.call_on_first)
+        origin = replace(origin, warnings={**origin.warnings, **warnings})
     rows = result.rows
     if origin.offsets:
         rows = positions.restore_messages(rows, typed.tombstones, key)
@@ -132,11 +143,22 @@ def open_records(
         call_again=application.call_on_first,
         transform=records.transform,
         sample=application.select_largest,
-        call_on=lambda rows: calls.call_once(records.transform, rows, None),
-        rows_in=application.rows_in,
+        call_on=application.call_on_part,
+        call_on_old_delivery=application.call_on_old_delivery,
+        rows_in=result.counts.get(ROWS_IN, application.rows_in),
         rows_out=result.counts["size"],
     )
-    return expand_structs(table, tuple(side for side in ("key", "value") if side not in flatten_types(types)))
+    expanded = expand_structs(table, tuple(side for side in ("key", "value") if side not in flatten_types(types)))
+    if records.on_result is not None:
+        records.on_result(Returned(table.rows_in, table.rows_out, _list_passed_columns(expanded, options.mapping)))
+    return expanded
+
+
+def _list_passed_columns(table: TabularInput, mapping: RowMapping) -> dict[str, DataType]:
+    """Return the columns that a mapping neither reads nor leaves out."""
+    read = {fold_name(path[0]) for path in find_references(*mapping.expressions)}
+    columns = table.columns if mapping.keeps_all_columns else {}
+    return {name: data_type for name, data_type in columns.items() if fold_name(name) not in read}
 
 
 class _Application:
@@ -155,15 +177,32 @@ class _Application:
             del names[SAMPLED_DELIVERIES:-SAMPLED_DELIVERIES]
         self._sizes = {name: typed.sizes[name] for name in names}
         self._first = next(iter(names), None)
+        self._largest = max(self._sizes, key=self._sizes.__getitem__, default=None)
+        self._is_described = False
         self.rows_in = sum((typed.sizes if self._is_single else self._sizes).values())
 
     def call_on_first(self) -> DataFrame:
         """Return the function's query for the first delivery."""
-        return calls.call_once(self._transform, self._select_delivery(self._first), self._first)
+        return calls.call_once(self._transform, self._select_delivery(self._first), self._first, self._describe)
+
+    def call_on_part(self, rows: DataFrame) -> DataFrame:
+        """Return the function's query for some rows of `select_largest`."""
+        return calls.call_once(self._transform, rows, self._largest, self._describe)
+
+    def call_on_old_delivery(self, rows: DataFrame) -> DataFrame | None:
+        """Do the same with earlier dates in the delivery. Return None if the function ignores or rejects those."""
+        if self._is_described:
+            with contextlib.suppress(InvalidRequest):
+                return calls.call_once(self._transform, rows, self._largest, lambda src: backdate(self._describe(src)))
+        return None
+
+    def _describe(self, name: str | None) -> Delivery:
+        self._is_described = True
+        return self._deliveries.describe(name)
 
     def select_largest(self) -> DataFrame:
         """Return the function's input for the delivery with the most rows."""
-        return self._select_delivery(max(self._sizes, key=self._sizes.__getitem__, default=None))
+        return self._select_delivery(self._largest)
 
     def _select_delivery(self, name: str | None) -> DataFrame:
         return (self._rows if self._is_single else self._rows.filter(F.col(SRC) == F.lit(name))).drop(SRC)
@@ -186,7 +225,9 @@ class _Application:
                 if self._deliveries.is_dump or self._deliveries.max_rows is not None:
                     counts = frames.sum_columns(rows, size=F.lit(1), **checks)
                 else:
-                    counts = sum_with_markers(self._rows, rows, delete_when, {"size": F.lit(1), **checks})
+                    columns = {"size": F.lit(1), **checks}
+                    is_uncounted = bool(self._sizes) and not self.rows_in
+                    counts = sum_with_markers(self._rows, rows, delete_when, columns, counts_input=is_uncounted)
             frames.seal_checkpoint(rows)
         if self._has_messages:
             if self._deliveries.max_rows is None or counts["unplaced"]:
@@ -197,7 +238,8 @@ class _Application:
 
     def _call(self) -> DataFrame:
         if not self._is_single:
-            rows = calls.call_on_each(self._transform, self._rows, self._sizes, may_split=self._deliveries.may_split)
+            may_split = self._deliveries.may_split
+            rows = calls.call_on_each(self._transform, self._rows, self._sizes, self._describe, may_split=may_split)
             tasks = sum(self._sizes.values()) // limits.SINGLE_TASK_MAX_RECORDS
             # Each task would receive the plans of all deliveries.
             return rows.coalesce(max(tasks, count_cores(rows.sparkSession), 1))

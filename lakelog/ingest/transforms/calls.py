@@ -11,11 +11,12 @@ from typing import TYPE_CHECKING
 from lakelog.ingest.files.file_order import format_file_path
 from lakelog.ingest.inputs.tabular import SRC
 from lakelog.ingest.sharing import MustSplit
+from lakelog.ingest.transforms.arguments import BoundFunction
 from lakelog.ingest.transforms.failures import reject_result, translate_code_errors
 from lakelog.ingest.transforms.importing import load_function
 from lakelog.model import limits
 from lakelog.model.names import quote_literal
-from lakelog.model.transform import POSITION, Function, Transform
+from lakelog.model.transform import DELIVERY, POSITION, Describe, Transform
 from lakelog.storage import frames, own_session
 from lakelog.storage.location import is_connect_session
 from lakelog.storage.session_state import get_user_session
@@ -31,16 +32,18 @@ PARTS = 8
 REQUIRED_COLUMNS = {POSITION: "keeps the messages in order", "_tombstone": "marks the deletes"}
 
 
-def call_once(transform: Transform, rows: DataFrame, name: str | None) -> DataFrame:
+def call_once(transform: Transform, rows: DataFrame, name: str | None, describe: Describe) -> DataFrame:
     """Return the function's result for one delivery, which Spark has yet to compute."""
     given = _hand_to_user(rows)
     with load_function(transform) as function:
-        result = _call(transform, function, given, name)
+        result = _call(transform, BoundFunction(transform, function), given, name, describe)
     _check_columns(transform, rows, result)
     return move_frame(result, rows.sparkSession)
 
 
-def call_on_each(transform: Transform, rows: DataFrame, sizes: Mapping[str, int], *, may_split: bool) -> DataFrame:
+def call_on_each(
+    transform: Transform, rows: DataFrame, sizes: Mapping[str, int], describe: Describe, *, may_split: bool
+) -> DataFrame:
     """Return the results for several deliveries, each row with its delivery in `SRC`.
 
     Raises:
@@ -48,7 +51,8 @@ def call_on_each(transform: Transform, rows: DataFrame, sizes: Mapping[str, int]
     """
     given = dict(_separate(rows, sizes))
     with load_function(transform) as function:
-        results = {name: _call(transform, function, given[name], name) for name in given}
+        bound = BoundFunction(transform, function)
+        results = {name: _call(transform, bound, given[name], name, describe) for name in given}
     first = next(iter(results.values()))
     for name, result in results.items():
         _check_columns(transform, rows, result)
@@ -90,15 +94,19 @@ def _hand_to_user(rows: DataFrame) -> DataFrame:
     return rows
 
 
-def _call(transform: Transform, function: Function, rows: DataFrame, name: str | None) -> DataFrame:
+def _call(
+    transform: Transform, function: BoundFunction, rows: DataFrame, name: str | None, describe: Describe
+) -> DataFrame:
     from pyspark.sql import DataFrame
 
-    with translate_code_errors(transform, name), own_session.leave_scope(), frames.activate_session(rows.sparkSession):
-        result: object = function(rows)
+    delivery = describe(name) if DELIVERY in function.wanted else None
+    with own_session.leave_scope(), frames.activate_session(rows.sparkSession):
+        result = function.call(rows, delivery, name)
         if isinstance(result, DataFrame) and not result.isStreaming:
             # The next call may replace a temporary view that this result reads. A result with repeated names cannot
-            # be pinned, and `_check_columns` rejects it.
-            return result if _list_repeated_names(result) else pin_frame(result)
+            # be pinned, and `_check_columns` rejects it. Spark Connect analyzes the query only now.
+            with translate_code_errors(transform, name, function.function):
+                return result if _list_repeated_names(result) else pin_frame(result)
     kind = "a stream" if isinstance(result, DataFrame) else f"{type(result).__module__}.{type(result).__name__}"
     raise reject_result(
         transform,

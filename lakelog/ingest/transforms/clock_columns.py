@@ -8,9 +8,11 @@ from __future__ import annotations
 import datetime
 import re
 from collections.abc import Iterator, Sequence
+from dataclasses import replace
 from typing import TYPE_CHECKING, NamedTuple
 
 from lakelog.ingest.inputs.plans import explain_frame
+from lakelog.model.transform import Delivery
 
 if TYPE_CHECKING:
     from pyspark.sql import DataFrame
@@ -27,6 +29,8 @@ CLOCK_CALL = re.compile(
 )
 # It numbers the same rows in the same way twice, but not in two jobs.
 SERIAL_CALL = "monotonically_increasing_id()"
+# Going back by this many years keeps the leap days and the days of the week.
+CALENDAR_YEARS = 28
 
 
 class Traced(NamedTuple):
@@ -60,15 +64,35 @@ def trace_clock(result: DataFrame) -> Traced:
     definitions = [item for operator in reversed(OPERATOR.split(analyzed)) for item in _list_definitions(operator)]
     # A plan does not quote text. The optimizer replaces each real call with its value, so any that remains is text.
     calls = set(CLOCK_CALL.findall(analyzed)) - set(CLOCK_CALL.findall(optimized))
-    # A value that Python took from the clock is a literal. That is the system's clock, in any time zone.
-    now = datetime.datetime.now(datetime.timezone.utc)  # noqa: TID251
-    dates = [f"{now + datetime.timedelta(days=shift):%Y-?%m-?%d}" for shift in (-1, 0, 1)]
+    # A value that Python took from the clock is a literal.
+    dates = [f"{day:%Y-?%m-?%d}" for day in _list_current_days()]
     clock = re.compile("|".join([*dates, *(rf"\b{re.escape(call)}" for call in calls)]))
     return Traced(
         clocks=_trace(definitions, clock),
         pure_clocks=_trace(definitions, clock, is_pure=True),
         serials=_trace(definitions, re.compile(re.escape(SERIAL_CALL))),
     )
+
+
+def backdate(delivery: Delivery) -> Delivery:
+    """Move a delivery's time and the dates in its name to the past, so that `trace_clock` takes none for the clock."""
+    years = re.compile("|".join(str(day.year) for day in _list_current_days()))
+
+    def shift(text: str) -> str:
+        return years.sub(lambda year: str(int(year[0]) - CALENDAR_YEARS), text)
+
+    return replace(
+        delivery,
+        name=shift(delivery.name),
+        path=delivery.path and shift(delivery.path),
+        time=delivery.time and delivery.time - datetime.timedelta(days=365.25 * CALENDAR_YEARS),
+    )
+
+
+def _list_current_days() -> list[datetime.datetime]:
+    """List a time on each day that the system's clock shows in some time zone."""
+    now = datetime.datetime.now(datetime.timezone.utc)  # noqa: TID251
+    return [now + datetime.timedelta(days=shift) for shift in (-1, 0, 1)]
 
 
 def _list_definitions(operator: str) -> Iterator[_Definition]:

@@ -1,8 +1,8 @@
 """Digest the code of a transform without running it, to notice when it is edited.
 
 The digest covers the function, the definitions and constants of its file that it uses, and likewise those that it
-imports from files beside that one. Comments and the rest of the file do not count, because a job's script often has
-both the function and the call of ``adopt``, which changes at the switch.
+imports from files beside that one, and the source's ``transform_args``. Comments and the rest of the file do not count,
+because a job's script often has both the function and the call of ``adopt``, which changes at the switch.
 """
 
 from __future__ import annotations
@@ -15,19 +15,29 @@ import sys
 from collections.abc import Collection, Iterator
 from pathlib import Path
 
-from lakelog.model.transform import Transform, unwrap_function
+from lakelog.model.transform import Transform, digest_arguments, unwrap_function
 
 DEFINITIONS = (ast.FunctionDef, ast.AsyncFunctionDef, ast.ClassDef)
 
 
 def digest_code(transform: Transform) -> str | None:
-    """Return a digest of the function's code, or None if its source text cannot be found."""
-    try:
-        nodes = _find_named(transform) if isinstance(transform.function, str) else _find_given(transform.function)
-    except (OSError, SyntaxError, TypeError, ValueError):
-        return None
-    parts = sorted({repr(_simplify(node)) for node in nodes})
+    """Return a digest of the function's code and arguments, or None if it has neither source text nor arguments."""
+    parts = sorted({repr(_simplify(node)) for node in _find_code(transform)})
+    if transform.arguments:
+        parts.append(digest_arguments(transform.arguments))
     return hashlib.sha256(repr(parts).encode()).hexdigest()[:16] if parts else None
+
+
+def mentions(transform: Transform, word: str) -> bool:
+    """Return whether the code that `digest_code` covers has a word, as a name or in a string."""
+    return any(word in ast.dump(node).lower() for node in _find_code(transform))
+
+
+def _find_code(transform: Transform) -> list[ast.AST]:
+    try:
+        return _find_named(transform) if isinstance(transform.function, str) else _find_given(transform.function)
+    except (OSError, SyntaxError, TypeError, ValueError):
+        return []
 
 
 def _find_named(transform: Transform) -> list[ast.AST]:

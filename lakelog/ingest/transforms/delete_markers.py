@@ -17,6 +17,8 @@ from lakelog.storage import frames
 if TYPE_CHECKING:
     from pyspark.sql import Column, DataFrame
 
+ROWS_IN = "rows_in"
+
 
 def may_have_markers(given: DataFrame, delete_when: str | None) -> bool:
     """Return whether a function's input has any column that marks deletes."""
@@ -24,21 +26,32 @@ def may_have_markers(given: DataFrame, delete_when: str | None) -> bool:
 
 
 def sum_with_markers(
-    given: DataFrame, result: DataFrame, delete_when: str | None, columns: Mapping[str, Column]
+    given: DataFrame, result: DataFrame, delete_when: str | None, columns: Mapping[str, Column], *, counts_input: bool
 ) -> dict[str, int]:
-    """Sum some columns of a function's result, and in the same job count its `DROPPED_DELETES`, if that is possible."""
+    """Sum some columns of a function's result, and in the same job count its `DROPPED_DELETES`, if that is possible.
+
+    With ``counts_input``, that job also counts the `ROWS_IN`.
+    """
+    counted = {ROWS_IN: F.lit(1)} if counts_input else {}
     conditions = [text for text in ("_tombstone", delete_when) if text and _applies_to_both(text, given, result)]
     if conditions:
         try:
             marker = F.coalesce(*(F.when(F.expr(text).cast("boolean"), 1) for text in conditions))
-            returned = result.select(*(columns[name].alias(name) for name in columns), (-marker).alias(DROPPED_DELETES))
-            both = returned.unionByName(given.select(marker.alias(DROPPED_DELETES)), allowMissingColumns=True)
-            return frames.sum_columns(both, **{name: F.col(name) for name in (*columns, DROPPED_DELETES)})
+            return _sum_both(given, {**counted, DROPPED_DELETES: marker}, result, {**columns, DROPPED_DELETES: -marker})
         except Exception as error:
             # The condition is written for the result, and may fail on the input. A fault of the function recurs below.
             if not re.search("SQLSTATE: (22|42|P0001)", str(error)):
                 raise
-    return frames.sum_columns(result, **columns)
+    return _sum_both(given, counted, result, columns) if counted else frames.sum_columns(result, **columns)
+
+
+def _sum_both(
+    given: DataFrame, of_given: Mapping[str, Column], result: DataFrame, of_result: Mapping[str, Column]
+) -> dict[str, int]:
+    returned = result.select(*(column.alias(name) for name, column in of_result.items()))
+    received = given.select(*(column.alias(name) for name, column in of_given.items()))
+    both = returned.unionByName(received, allowMissingColumns=True)
+    return frames.sum_columns(both, **{name: F.col(name) for name in (*of_result, *of_given)})
 
 
 def _applies_to_both(condition: str, given: DataFrame, result: DataFrame) -> bool:

@@ -9,9 +9,11 @@ import sysconfig
 import traceback
 from collections.abc import Iterator
 from pathlib import Path
+from typing import Any
 
 from lakelog.errors import NOTHING_WRITTEN, InvalidRequest, LakelogError
 from lakelog.ingest.files.file_order import format_file_path
+from lakelog.ingest.transforms.advice import advise_on_failure
 from lakelog.model.transform import Transform
 from lakelog.storage import tables
 from lakelog.storage.errors import summarize_error, translate_python_mismatch
@@ -37,14 +39,14 @@ def reject_result(transform: Transform, problem: str, fix: str) -> InvalidReques
 
 
 @contextlib.contextmanager
-def translate_code_errors(transform: Transform, delivery: str | None = None) -> Iterator[None]:
+def translate_code_errors(transform: Transform, delivery: str | None = None, function: Any = None) -> Iterator[None]:
     """Translate whatever the user's code raises in a block, unless Spark itself has failed."""
     try:
         yield
     except (Exception, SystemExit) as error:
         if is_lost(error) or _is_spark_gone(error):
             raise
-        raise _build_error(transform, error, delivery) from error
+        raise _build_error(transform, error, delivery, advise_on_failure(error, function)) from error
 
 
 @contextlib.contextmanager
@@ -75,14 +77,16 @@ def _is_spark_gone(error: BaseException) -> bool:
     return isinstance(error, Exception) and is_connection_error(error) and not is_wrong_call
 
 
-def _build_error(transform: Transform, error: BaseException, delivery: str | None) -> InvalidRequest:
+def _build_error(
+    transform: Transform, error: BaseException, delivery: str | None, fix: str | None = None
+) -> InvalidRequest:
     # Only files and table versions have a slash in their names.
     file = format_file_path(delivery) if delivery and "/" in delivery else None
     place = _find_place(error)
     failure = reject_result(
         transform,
         f"failed{f' on {file}' if file else ''}{f' at {place}' if place else ''}: {_summarize(error).rstrip('.')}.",
-        "Correct the function or the data, and try again. The input stays unread until then.",
+        fix or "Correct the function or the data, and try again. The input stays unread until then.",
     )
     if file:
         failure.details = {**failure.details, "file": file}

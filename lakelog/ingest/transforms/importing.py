@@ -16,8 +16,10 @@ from typing import Any, NamedTuple
 
 from lakelog.errors import NOTHING_WRITTEN, InvalidConfig
 from lakelog.ingest.transforms.failures import is_installed, translate_code_errors
+from lakelog.ingest.transforms.module_files import collect_files, find_root
 from lakelog.model.config import did_you_mean
 from lakelog.model.transform import TRANSFORM, Function, Transform, unwrap_function
+from lakelog.storage.workarounds.udf_files import ModuleFile, attach_files
 
 
 class _Imported(NamedTuple):
@@ -42,13 +44,14 @@ def load_function(transform: Transform) -> Iterator[Function]:
     """
     with _lock, contextlib.ExitStack() as cleanup:
         function = transform.function
+        module = function.partition(":")[0] if isinstance(function, str) else unwrap_function(function).__module__
+        # Importing the module may already pickle a UDF.
+        cleanup.enter_context(attach_files(functools.partial(_collect_own_files, transform, module)))
         if isinstance(function, str):
             cleanup.enter_context(_search_first(transform.folder))
-            module, _, name = function.partition(":")
-            function = _find_function(transform, _import_module(transform, module), name)
-        else:
-            module = unwrap_function(function).__module__
-        cleanup.enter_context(_ship_modules(_find_root(module) or transform.folder))
+            function = _find_function(transform, _import_module(transform, module), function.partition(":")[2])
+        if root := _find_own_root(transform, module):
+            cleanup.enter_context(_pickle_by_value(root))
         yield function
 
 
@@ -68,7 +71,7 @@ def _search_first(folder: str) -> Iterator[None]:
         yield
     finally:
         for name in set(sys.modules) - foreign - _imported.keys():
-            if name.partition(".")[0] not in foreign and _find_root(name) == folder:
+            if name.partition(".")[0] not in foreign and find_root(name) == folder:
                 file = getattr(sys.modules[name], "__file__", None)
                 _imported[name] = _Imported(folder, file, _read_file(file))
         sys.dont_write_bytecode = skipped_bytecode
@@ -86,7 +89,7 @@ def _import_module(transform: Transform, name: str) -> object:
     package = name.partition(".")[0]
     beside = PathFinder.find_spec(package, [transform.folder])
     if beside and beside.origin and package in sys.modules:
-        if os.path.realpath(_find_root(package) or os.sep) != os.path.realpath(transform.folder):
+        if os.path.realpath(find_root(package) or os.sep) != os.path.realpath(transform.folder):
             raise _reject(transform, f"Python has another module named {package}.", f"Rename {beside.origin}.")
     with translate_code_errors(transform):
         try:
@@ -114,25 +117,31 @@ def _reject(transform: Transform, problem: str, fix: str) -> InvalidConfig:
     )
 
 
-def _find_root(name: str) -> str | None:
-    """Return the entry of the import path that has a module's package, or None for a module without a file."""
-    members = getattr(sys.modules.get(name.partition(".")[0]), "__dict__", {})
-    place = next(iter(members.get("__path__") or ()), None) or members.get("__file__")
-    return os.path.dirname(place) if isinstance(place, str) else None
+def _find_own_root(transform: Transform, module: str) -> str | None:
+    """Return the folder whose modules go to the executors. These need their own copy of an installed package."""
+    root = find_root(module) or transform.folder
+    return None if is_installed(root) or root == sysconfig.get_path("stdlib") else root
+
+
+def _collect_own_files(transform: Transform, module: str, pickled: bytes) -> dict[str, ModuleFile]:
+    root = _find_own_root(transform, module)
+    return collect_files(root, pickled) if root else {}
 
 
 @contextlib.contextmanager
-def _ship_modules(root: str) -> Iterator[None]:
-    """Pickle the modules of a folder by value. Executors need their own copy of an installed package."""
+def _pickle_by_value(root: str) -> Iterator[None]:
+    """Spare executors the import of a folder's modules where that is possible, because one may start a session.
+
+    They need the files for the rest, such as a function under ``lru_cache`` or an import inside a UDF.
+    """
     from pyspark import cloudpickle
 
     pickler: Any = cloudpickle.cloudpickle
-    is_library = is_installed(root) or root == sysconfig.get_path("stdlib")
     skipped = {"lakelog", "__main__", *pickler.list_registry_pickle_by_value()}
     modules = [
         module
         for name, module in sys.modules.copy().items()
-        if not (is_library or "." in name or name in skipped) and _find_root(name) == root and module.__name__ == name
+        if "." not in name and name not in skipped and find_root(name) == root and module.__name__ == name
     ]
     with contextlib.ExitStack() as cleanup:
         for module in modules:

@@ -70,31 +70,46 @@ def examine_transform(
 
     sample = opened.sample()
 
-    def examine(call: Callable[[DataFrame], DataFrame]) -> dict[str, str]:
+    def examine(*select: str) -> dict[str, str]:
+        def apply_select(result: DataFrame) -> DataFrame:
+            return result.selectExpr(*select) if select else result
+
+        def call_on_old_delivery(rows: DataFrame) -> DataFrame | None:
+            result = opened.call_on_old_delivery(rows)
+            return None if result is None else apply_select(result)
+
         with translate_evaluation_errors(opened.transform, None), use_settings(sample.sparkSession, {}):
-            return find_volatile_results(call, sample, keys, ordering)
+            return find_volatile_results(
+                lambda rows: apply_select(opened.call_on(rows)), sample, keys, ordering, call_on_old_delivery
+            )
 
     # A named column overrides the one from ``*``.
     select = sorted(mapping.select, key=lambda item: not item.startswith("*"))
     if select:
         # It may read a column that only a load adds, or rely on ``where``.
         with contextlib.suppress(PySparkException, InvalidRequest):
-            return examine(lambda rows: opened.call_on(rows).selectExpr(*select))
+            return examine(*select)
     results: dict[str, str] = {}
     # The function has accepted the whole delivery, but may reject a part of it.
     with contextlib.suppress(InvalidRequest):
-        results = examine(opened.call_on)
+        results = examine()
     return {name: results.get(name, VOLATILE) for name in mapping.trace_volatile(results)}
 
 
 def find_volatile_results(
-    call: Callable[[DataFrame], DataFrame], rows: DataFrame, keys: Collection[str] = (), ordering: Collection[str] = ()
+    call: Callable[[DataFrame], DataFrame],
+    rows: DataFrame,
+    keys: Collection[str] = (),
+    ordering: Collection[str] = (),
+    call_on_old_delivery: Callable[[DataFrame], DataFrame | None] = lambda rows: None,
 ) -> dict[str, str]:
     """Find the columns of a function's result that would differ in another run on the same rows.
 
     The function gets one row of each key, so that a choice among the rows of a key does not look random. No key is
     reported, nor a column that repeats the values of an input column. An ordering column is reported only if it has
     changed between the two calls, or is nothing but the clock.
+
+    Today's date in the query counts as the clock, unless it is gone when the function is told of an old delivery.
     """
     folded_keys = set(map(fold_name, keys))
     input_keys = [name for name in rows.columns if fold_name(name) in folded_keys]
@@ -108,11 +123,12 @@ def find_volatile_results(
         first = _collect_digests(result)
         _await_next_second()
         second = _collect_digests(call(rows))
+        old = call_on_old_delivery(rows)
     # Of two columns with the same name, the later one counts.
     positions = {clean_name(name): index for index, name in enumerate(result.columns)}
     key_positions = [index for name, index in positions.items() if fold_name(name) in folded_keys]
     changed = _find_changed(first, second, key_positions)
-    traced = trace_clock(result)
+    traced = trace_clock(old if old is not None and old.columns == result.columns else result)
 
     def is_volatile(name: str, index: int) -> bool:
         if index in traced.pure_clocks or index in traced.serials:

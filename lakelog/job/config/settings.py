@@ -54,6 +54,7 @@ from lakelog.model.hints import command_hint
 from lakelog.model.names import TableRef, get_scheme, resolve_root, to_local_path
 from lakelog.model.ordering import add_order_by
 from lakelog.model.toml_tables import SettingType, flatten_table, validate_table
+from lakelog.model.transform import TRANSFORM_ARGS
 from lakelog.publishing import target
 from lakelog.sources.configured import Lookup, Source, parse_source, parse_sources
 from lakelog.sources.databases.config import Database, parse_database
@@ -366,9 +367,13 @@ def parse_mapping(content: Mapping[str, Any], root: str) -> Settings:
 
 
 def to_toml_types(value: Any) -> Any:
-    """Copy a Python value as TOML would have it: with lists for tuples, text for paths, and no entry for None."""
+    """Copy a Python value as TOML would have it: with lists for tuples, text for paths, and no entry for None.
+
+    The arguments of a transform stay as they are.
+    """
     if isinstance(value, Mapping):
-        return {str(name): to_toml_types(item) for name, item in value.items() if item is not None}
+        entries = {str(name): item for name, item in value.items() if item is not None}
+        return {name: item if name == TRANSFORM_ARGS else to_toml_types(item) for name, item in entries.items()}
     if isinstance(value, (list, tuple)):
         return [to_toml_types(item) for item in value]
     # Without a slash, a path would be taken for the name of a catalog table.

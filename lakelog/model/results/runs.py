@@ -50,7 +50,8 @@ class Schedule(TypedDict, total=False):
 class TakenBatch(Result):
     """One append from a source: the input names, their size in bytes, the log version and the offsets [first, end).
 
-    ``failed_rules`` lists the keys of ``warnings`` that are names of quality rules.
+    ``failed_rules`` lists the keys of ``warnings`` that are names of quality rules. ``rows_in`` and ``rows_out`` are
+    the rows that the source's transform got and returned, or None without one.
     """
 
     names: list[str]
@@ -62,6 +63,8 @@ class TakenBatch(Result):
     run: str | None = None
     warnings: dict[str, int] = field(default_factory=dict)
     failed_rules: list[str] = field(default_factory=list)
+    rows_in: int | None = None
+    rows_out: int | None = None
 
     def __post_init__(self) -> None:
         # A run's report is plain JSON, in which a key has no class.

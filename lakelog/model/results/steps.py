@@ -61,8 +61,16 @@ def summarize_step(result: Step) -> str:
         }[result.step]()
     if result.step == "append":
         for source in report.get("sources", ()):
-            summary = "; ".join([summary, *describe_unloaded_files(source)])
+            summary = "; ".join([summary, *describe_transformed_rows(source), *describe_unloaded_files(source)])
     return summary
+
+
+def describe_transformed_rows(report: Mapping[str, Any]) -> list[str]:
+    """Say how many rows a source's transform got and returned, if it was called."""
+    batches = [batch for batch in report.get("batches", ()) if batch.get("rows_in") is not None]
+    rows_in = sum(batch["rows_in"] for batch in batches)
+    rows_out = sum(batch["rows_out"] for batch in batches)
+    return [f"the transform got {format_count(rows_in, 'row')}, and returned {rows_out:,}"] if batches else []
 
 
 def describe_unloaded_files(report: Mapping[str, Any], limit: int = 3) -> list[str]:

@@ -42,6 +42,14 @@ class Appended(Result):
 
 
 @dataclass(frozen=True)
+class TransformedAppend(Appended):
+    """An append of a transform's result, with the rows that the function got and returned."""
+
+    rows_in: int = 0
+    rows_out: int = 0
+
+
+@dataclass(frozen=True)
 class Synced(Result):
     """The result of applying a full dump.
 

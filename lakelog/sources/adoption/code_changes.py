@@ -37,12 +37,12 @@ def record_code(topic: Topic, sources: Sequence[Source]) -> None:
 
 
 def warn_of_changed_code(topic: Topic, sources: Sequence[Source]) -> list[str]:
-    """Return a warning for each transform that has had other code during the trial."""
+    """Return a warning for each transform that has had other code or arguments during the trial."""
     stored = _read_digests(topic)
     current = _digest_sources(sources) if stored else {}
     return [
-        f"The code of {source.transform} has changed during the trial, so earlier rows came from the old code. To try"
-        f" the new code alone, start the trial again with {spell_option('replace')}."
+        f"The code or an argument of {source.transform} has changed during the trial, so earlier rows came from the old"
+        f" code. To try the new code alone, start the trial again with {spell_option('replace')}."
         for source in sources
         if source.identity in stored and len({*stored[source.identity], current.get(source.identity)} - {None}) > 1
     ]

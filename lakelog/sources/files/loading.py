@@ -26,6 +26,7 @@ from lakelog.recovery.revert.places import LoadOrder
 from lakelog.sources.append import try_append, try_record
 from lakelog.sources.files import advice, bad_files, batches, dumps, inherited, parts
 from lakelog.sources.files.contents import Contents
+from lakelog.sources.files.described import describe_files
 from lakelog.sources.files.file_rows import read_rows
 from lakelog.sources.files.listing import File, ends_line, list_changed
 from lakelog.sources.files.plan import REVERTED, Load, Plan
@@ -374,10 +375,11 @@ def append_batch(topic: Topic, source: DirectorySettings, batch: Sequence[Load],
             placement = placement._replace(hazard=locate_hazard(placement.hazard, paths[0]))
         token = replace(token, compared=ledger.CORRECTION, placement=placement)
     located = [FileInDirectory(path, source.directory) for path in paths]
+    describe = describe_files(topic.name, source.directory, [load.delivery for load in batch])
     with read_in_few_tasks(topic.log.spark, paths):
         return try_append(
             topic,
-            source.deliver(located, is_dump=bool(source.sync), may_split=len(batch) > 1),
+            source.deliver(topic.name, located, describe, is_dump=bool(source.sync), may_split=len(batch) > 1),
             token,
             listing.epoch,
             **source.files,

@@ -15,6 +15,7 @@ from lakelog.model.config import did_you_mean
 from lakelog.model.spark_functions import F
 from lakelog.sources.append import try_record
 from lakelog.sources.files import batches
+from lakelog.sources.files.described import describe_files
 from lakelog.sources.files.loading import find_new_files
 from lakelog.sources.files.plan import Load
 from lakelog.sources.files.planning.loads import plan_loads
@@ -81,7 +82,9 @@ class DirectoryReplay(Replay):
         wanted = loads if self.has_events else loads[-1:]
         for group in batches.group_loads(self._topic, source, wanted, self._listing.contents):
             paths = [FileInDirectory(file.path, source.directory) for load in group for file in load.delivery.files]
-            yield Part(source.deliver(paths, is_dump=not self.has_events), options, functools.partial(_locate, places))
+            describe = describe_files(self._topic.name, source.directory, [load.delivery for load in group])
+            records = source.deliver(self._topic.name, paths, describe, is_dump=not self.has_events)
+            yield Part(records, options, functools.partial(_locate, places))
 
     def skip_to(self, position: Position) -> None:
         """Record the files as loaded without records, so that their copies and rewrites are recognized too."""

@@ -335,7 +335,8 @@ def _append_step(
             present = select_present(topic, position.connection, skipped, at=known, ends=position.ends)
             frame = drop_skipped(frame, present)
             records = KafkaRecords(frame, position.decoding, mirrored=mirrored, single_partition=len(span) == 1)
-            result = try_append(topic, source.deliver(records), token, position.epoch, **source.mapping.arguments())
+            deliveries = source.deliver(topic.name, records)
+            result = try_append(topic, deliveries, token, position.epoch, **source.mapping.arguments())
     except ExpectedOffsetMismatch:
         if mirrored is None:
             raise

@@ -35,7 +35,7 @@ def rehearse(topic: str, source: KafkaSettings, messages: DataFrame, section: Ma
     records = KafkaRecords(messages.coalesce(1), decoding, partial=source.mapping.partial)
     with translate_mapping_errors(source.mapping), tables.translate_input_errors():
         opened = open_records(
-            messages.sparkSession, source.deliver(records), FileOptions(mapping=source.mapping), types
+            messages.sparkSession, source.deliver(topic, records), FileOptions(mapping=source.mapping), types
         )
         # The topic lacks the fields that have only been null, and gets them with their first value.
         rows = parse_known_columns(opened, source.mapping, types).select("src", "line", "problem").collect()

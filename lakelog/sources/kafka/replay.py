@@ -69,7 +69,7 @@ class KafkaReplay(Replay):
             messages = reader.read_remaining(self._topic.spark, self._found.connection, spans)
             # Each message keeps its place, so the partitions need not be put in order.
             records = KafkaRecords(messages, self._found.decoding, single_partition=True)
-            yield Part(self._source.deliver(records), FileOptions(), _locate)
+            yield Part(self._source.deliver(self._topic.name, records), FileOptions(), _locate)
 
     def skip_to(self, position: Position) -> None:
         """Record a step that reads nothing."""

@@ -149,7 +149,9 @@ def decode_messages(
     With ``only_keys``, messages bypass a transform if they can, so that a row which it drops today keeps its key.
     """
     mapping = source.mapping
-    records = source.deliver(KafkaRecords(messages, decoding, partial=mapping.partial), as_tombstones=only_keys)
+    records = source.deliver(
+        topic.name, KafkaRecords(messages, decoding, partial=mapping.partial), as_tombstones=only_keys
+    )
     with tables.translate_errors(topic.name), tables.translate_input_errors():
         opened = open_records(topic.spark, records, FileOptions(mapping=mapping), topic.types)
         return parse_known_columns(opened, mapping, topic.types)

@@ -14,7 +14,7 @@ import functools
 import itertools
 import logging
 from collections.abc import Collection, Mapping, Sequence
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, Any
 from urllib.parse import unquote
 
 from lakelog.errors import NotFound
@@ -60,11 +60,7 @@ def read_appends(
     if files is not None:
         settings.enter_context(read_in_few_tasks(spark, [file.path for file in files]))
     properties = position.detail["properties"]
-    has_mapping = properties.get("delta.columnMapping.mode", "none").lower() != "none"
-    is_plain = not has_mapping and schema_version == max(position.commits)
-    rows = None
-    if files and is_plain and not any(file.has_deletion_vector for file in files):
-        rows = _read_parquet(spark, files, current.schema, position.detail["partitionColumns"])
+    rows = read_added_files(spark, files, current, position.detail) if schema_version == max(position.commits) else None
     if rows is None and properties.get("delta.enableChangeDataFeed", "").lower() == "true":
         # The versions of the table tell best whose files are missing.
         with tolerate_expiry(table, "read the feed of its appends"):
@@ -72,6 +68,16 @@ def read_appends(
     if rows is None:
         rows = _read_versions(spark, table, [position.commits[version] for version in versions], files)
     return extend_columns(rows, current)
+
+
+def read_added_files(
+    spark: SparkSession, files: Sequence[AddedFile] | None, table: DataFrame, detail: Mapping[str, Any]
+) -> DataFrame | None:
+    """Read files as Parquet, in the columns of their table and `VERSION`. Return None if that is not possible."""
+    has_mapping = detail["properties"].get("delta.columnMapping.mode", "none").lower() != "none"
+    if not files or has_mapping or any(file.has_deletion_vector for file in files):
+        return None
+    return _read_parquet(spark, files, table.schema, detail["partitionColumns"])
 
 
 def find_schema_version(position: TablePosition, version: int) -> int:

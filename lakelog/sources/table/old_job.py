@@ -18,7 +18,7 @@ from lakelog.model.text import format_count
 from lakelog.publishing.conversion import to_topic_name
 from lakelog.sources.table.commits import EXAMINED_COMMITS, Commit, read_commits
 from lakelog.sources.table.guesses import CONFIRMED, find_origin
-from lakelog.sources.table.remainder import read_records
+from lakelog.sources.table.remainder import read_continued_records
 from lakelog.sources.table.removals import Choice, spell_choice
 from lakelog.sources.table.settings import DELETE, IGNORE, TableSettings
 from lakelog.storage import change_feed, history, tables
@@ -106,10 +106,12 @@ def explain_removed_keys(topic: Topic, source: TableSettings, table: TableRef, d
         suspects = suspects.filter("NOT is_pending")
     if suspects.isEmpty():
         return []
-    if not any(commit.may_remove_rows for commit in read_commits(topic.spark, source.ref).values()):
+    commits = read_commits(topic.spark, source.ref)
+    if not any(commit.may_remove_rows for commit in commits.values()):
         return []
     with tables.translate_errors(source.ref), translate_mapping_errors(source.mapping):
-        count = suspects.join(read_records(topic, source).select("key"), "key", "left_anti").count()
+        records = read_continued_records(topic, source, commits)
+        count = suspects.join(records.select("key"), "key", "left_anti").count()
     if not count:
         return []
     removed = f"{format_count(count, 'key')} that {source} no longer has"

@@ -12,6 +12,7 @@ from lakelog.errors import LakelogError, NotFound, Refused
 from lakelog.sources.table import input_keys
 from lakelog.sources.table.appends import VERSION, list_file_names, read_appends
 from lakelog.sources.table.changes import build_records, drop_erased, select_new_rows
+from lakelog.sources.table.deliveries import describe_versions
 from lakelog.sources.table.facts import VersionFacts
 from lakelog.sources.table.planning.plan import Plan, Rows
 from lakelog.sources.table.planning.restores import Restore
@@ -89,8 +90,10 @@ class VersionReader:
         source = self.source
         versions = records.plan.versions
         keeps_keys = source.removed_rows == DELETE
+        describe = describe_versions(self.topic.name, source, self.position.commits, versions[-1])
+        deliver = functools.partial(source.deliver, self.topic.name, rows, describe, keeps_keys=keeps_keys)
         if source.transform is None or len(versions) > 1:
-            return source.deliver(rows, may_split=True, keeps_keys=keeps_keys)
+            return deliver(may_split=True)
         (version,) = versions
         keep_rows = None
         is_reload = version in self.position.rewrites and source.reload_without_feed
@@ -98,8 +101,7 @@ class VersionReader:
         is_reload |= records.plan.span is not None and records.plan.span.drops_erased
         if not self.position.is_whole_read(version) and (is_reload or self.position.commits[version].is_overwrite):
             keep_rows = functools.partial(drop_erased, self.topic._context, mapping=source.mapping)
-        name = source.name_version(version)
-        return source.deliver(rows, name=name, keep_rows=keep_rows, keeps_keys=keeps_keys, removed=records.removed)
+        return deliver(name=source.name_version(version), keep_rows=keep_rows, removed=records.removed)
 
     def _read_around_transform(self, plan: Plan, facts: VersionFacts) -> Records:
         """Keep the removed keys apart. The function is not called for nothing, which many functions do not expect."""

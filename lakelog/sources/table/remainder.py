@@ -22,6 +22,7 @@ from lakelog.recovery.restore.removed_inputs import Directories
 from lakelog.sources.remainder import Remainder
 from lakelog.sources.table.actions import list_added_files
 from lakelog.sources.table.commits import Commit, Kind, classify_commits, needs_load, read_commits
+from lakelog.sources.table.deliveries import describe_table, describe_versions, read_by_version
 from lakelog.sources.table.lineage import EXTRA_HISTORY, is_same_table
 from lakelog.sources.table.position import find_position
 from lakelog.sources.table.reverted import drop_reverted_events, list_reverted_versions
@@ -92,7 +93,21 @@ def read_records(topic: Topic, source: TableSettings, skipped: Collection[int] =
     if skipped:
         table = drop_reverted_events(topic, source, replace(find_position(topic, source), skipped=skipped), table)
     table = table.withColumn(SRC, F.lit(str(source)))
-    rows = open_records(topic.spark, source.deliver(table, name=str(source)), FileOptions(), topic.types)
+    records = source.deliver(topic.name, table, describe_table(topic.spark, topic.name, source), name=str(source))
+    return _parse_records(topic, source, records)
+
+
+def read_continued_records(topic: Topic, source: TableSettings, commits: Mapping[int, Commit]) -> DataFrame:
+    """Do the same for a topic that has taken over from another job, whose function has never seen the whole table."""
+    if source.transform is None or source.removed_rows != IGNORE:
+        return read_records(topic, source)
+    rows = read_by_version(topic.spark, source, commits, max(commits))
+    describe = describe_versions(topic.name, source, commits, max(commits))
+    return _parse_records(topic, source, source.deliver(topic.name, rows, describe))
+
+
+def _parse_records(topic: Topic, source: TableSettings, records: object) -> DataFrame:
+    rows = open_records(topic.spark, records, FileOptions(), topic.types)
     return parse_known_columns(rows, source.mapping, topic.types)
 
 

@@ -11,7 +11,6 @@ from typing import TYPE_CHECKING
 
 from lakelog.errors import NOTHING_WRITTEN, InvalidConfig
 from lakelog.ingest.inputs.opening import FileOptions
-from lakelog.ingest.inputs.tabular import SRC
 from lakelog.log.ledger import LedgerEntry, SourceToken
 from lakelog.log.source_positions import TableVersion
 from lakelog.metadata.tail import read_log_end
@@ -19,10 +18,10 @@ from lakelog.model.spark_functions import F
 from lakelog.sources.append import try_record
 from lakelog.sources.replay import ONLY_PARTITION, Part, Position, Replay
 from lakelog.sources.table.commits import Kind, read_commits
+from lakelog.sources.table.deliveries import describe_versions, read_by_version
 from lakelog.sources.table.position import NO_VERSION, read_last_entry
 from lakelog.sources.table.settings import IGNORE, TableSettings
-from lakelog.sources.table.versions import get_file_metadata
-from lakelog.storage import history, tables
+from lakelog.storage import tables
 from lakelog.storage.session_conf import run_foreign_query
 
 if TYPE_CHECKING:
@@ -30,7 +29,6 @@ if TYPE_CHECKING:
 
 # The number of versions that are told apart. A job that is further behind needs a stated position.
 MAX_VERSIONS = 1000
-WRITTEN_MS = "_lakelog_written_ms"
 
 
 class TableReplay(Replay):
@@ -65,22 +63,14 @@ class TableReplay(Replay):
         last = before[ONLY_PARTITION] - 1
         if last < 0:
             return
-        versions = [*(version for version in self._commits if version < last), last]
-        rows = history.read_pinned(self._topic.spark, self._source.ref, last)
-        rows = rows.withColumn(WRITTEN_MS, F.unix_millis(get_file_metadata(rows)["file_modification_time"]))
-        rows = rows.withColumn(SRC, F.expr(f"string({self._build_place_sql(versions)})")).drop(WRITTEN_MS)
-        located = {"source_partition": F.lit(ONLY_PARTITION), "place": F.col("src").cast("bigint")}
-        yield Part(self._source.deliver(rows), FileOptions(), lambda parsed: parsed.withColumns(located))
-
-    def _build_place_sql(self, versions: list[int]) -> str:
-        """Build a binary search for the first of these versions that was committed after a row's file was written."""
-        if len(versions) == 1:
-            return f"{versions[0]}L"
-        earlier = versions[: len(versions) // 2]
-        later = versions[len(earlier) :]
-        committed_ms = self._commits[earlier[-1]].ms
-        is_earlier = f"{WRITTEN_MS} <= {committed_ms}"
-        return f"if({is_earlier}, {self._build_place_sql(earlier)}, {self._build_place_sql(later)})"
+        rows = read_by_version(self._topic.spark, self._source, self._commits, last)
+        describe = describe_versions(self._topic.name, self._source, self._commits, last)
+        records = self._source.deliver(self._topic.name, rows, describe)
+        located = {
+            "source_partition": F.lit(ONLY_PARTITION),
+            "place": F.substring_index("src", "@v", -1).cast("bigint"),
+        }
+        yield Part(records, FileOptions(), lambda parsed: parsed.withColumns(located))
 
     def skip_to(self, position: Position) -> None:
         """Record a first read that ends before the position."""

@@ -22,9 +22,12 @@ from lakelog.model.mapping import RowMapping
 from lakelog.model.records import Types, make_nullable
 from lakelog.model.spark_functions import F
 from lakelog.model.text import choose_hint
+from lakelog.model.transform import Deliveries
 from lakelog.model.widening import build_struct
 from lakelog.publishing.state import read_table_state
 from lakelog.sources.sample import Additions, Chosen, Sample, Sampler, collect_rows
+from lakelog.sources.table.commits import read_commits
+from lakelog.sources.table.deliveries import describe_table, describe_versions, read_by_version
 from lakelog.sources.table.old_job import choose_for_adoption
 from lakelog.sources.table.removals import choose_removed_rows, spell_choice
 from lakelog.sources.table.settings import DELETE, IGNORE, TableSettings
@@ -65,8 +68,20 @@ class TableSampler(Sampler[TableSettings]):
 
     def open_inputs(self, sample: Sample) -> Mapping[str, TabularInput]:
         """Open the table as one delivery."""
-        rows = self._read_table().withColumns({SRC: F.lit(str(self.source)), BLOCK: F.lit(0).cast("bigint")})
-        return {str(self.source): TabularInput(Request(rows), flat=True)}
+        return {str(self.source): _open_rows(self._read_table().withColumn(SRC, F.lit(str(self.source))))}
+
+    def open_deliveries(self, sample: Sample, *, is_adopted: bool) -> Mapping[str, Deliveries]:
+        """Open the table as one delivery if the first load will. Otherwise each version of its events is one."""
+        spark = self.start_spark()
+        source = self.source
+        if source.removed_rows == IGNORE and (is_adopted or source.starting_version is not None):
+            commits = read_commits(spark, source.ref)
+            rows = _open_rows(read_by_version(spark, source, commits, max(commits)))
+            describe = describe_versions(self.topic, source, commits, max(commits))
+        else:
+            (rows,) = self.open_inputs(sample).values()
+            describe = describe_table(spark, self.topic, source)
+        return {str(source): source.deliver(self.topic, rows, describe)}
 
     def declare(self, sample: Sample | DerivedTopic, chosen: Chosen) -> Additions:
         """Choose what the removal of a row means. Cost: a scan of the table's key columns."""
@@ -158,6 +173,10 @@ class TableSampler(Sampler[TableSettings]):
             rows = rows.toDF(*(f"c{index}" for index in range(len(rows.columns))))
             columns = [f"{places.get(fold_name(name), 'NULL')} AS key{index}" for index, name in enumerate(keys)]
             return rows.selectExpr(*columns).dropna()
+
+
+def _open_rows(rows: DataFrame) -> TabularInput:
+    return TabularInput(Request(rows.withColumn(BLOCK, F.lit(0).cast("bigint"))), flat=True)
 
 
 def _locate_choice(value: str) -> str:

@@ -1,16 +1,18 @@
 """What a transform gets, and what becomes of its results and its faults, without a topic."""
 
+import datetime
 import re
 
 import pytest
 
-from lakelog import InvalidRequest
+from lakelog import Delivery, InvalidRequest
 from lakelog.ingest.inputs.opening import FileOptions
 from lakelog.ingest.inputs.plans import explain_frame
 from lakelog.ingest.inputs.tabular import CORRUPT, LINE, SRC
 from lakelog.ingest.sharing import MustSplit
 from lakelog.ingest.transforms.applying import open_records
-from lakelog.ingest.transforms.plan_warnings import list_plan_warnings
+from lakelog.ingest.transforms.plan_warnings import list_plan_warnings, reads_file_name
+from lakelog.ingest.transforms.volatile import examine_transform
 from lakelog.model.mapping import RowMapping
 from lakelog.model.records import Types, build_schema
 from lakelog.model.spark_functions import F
@@ -21,8 +23,12 @@ from tests.ingest.transforms.shop import write
 pytestmark = pytest.mark.long
 
 
+def describe(src):
+    return Delivery("orders", src)
+
+
 def apply(spark, records, function, types=None, **details):
-    deliveries = Deliveries(records, Transform(function, input_types=types or {}), **details)
+    deliveries = Deliveries(records, Transform(function, input_types=types or {}), describe, **details)
     return open_records(spark, deliveries, FileOptions(), Types(build_schema(id="long"), build_schema(qty="long")))
 
 
@@ -109,19 +115,60 @@ def test_faults_are_the_functions(spark, function, message):
 
 
 @pytest.mark.parametrize(
+    ("function", "field"),
+    [(lambda df: df.select("_metadata.file_path"), "path"), (lambda df: df.select(df._metadata.file_name), "name")],
+)
+def test_metadata_is_in_the_delivery(spark, function, field):
+    with pytest.raises(InvalidRequest, match=rf"`lambda df, delivery:`.*F.lit\(delivery.{field}\)"):
+        apply(spark, build_deliveries(spark, 1), function, max_rows=10)
+
+
+@pytest.mark.parametrize(
     ("function", "expected"),
     [
         (lambda df: df.dropDuplicates(["id"]), ["deduplicates"]),
         (lambda df: df.groupBy("id").count(), ["deduplicates"]),
-        (lambda df: df.selectExpr("lag(id) OVER (PARTITION BY id ORDER BY id) AS previous"), ["window"]),
+        (lambda df: df.selectExpr("lag(id) OVER (PARTITION BY id ORDER BY id) AS previous"), ["uses a window"]),
+        (lambda df: df.selectExpr("row_number() OVER (PARTITION BY id % 2 ORDER BY id) AS n"), ["uses a window"]),
+        (lambda df: df.selectExpr("7 + row_number() OVER (ORDER BY id) AS sk"), ["an identity column"]),
         (lambda df: df.select(F.input_file_name().alias("file")), ["input_file_name"]),
         (lambda df: df.join(df.sparkSession.range(3).selectExpr("id % 2 AS id").distinct(), "id"), []),
     ],
 )
-def test_warnings_are_about_the_input_and_not_a_lookup(spark, function, expected):
-    result = apply(spark, build_deliveries(spark, 1), function, max_rows=10)
-    warnings = list_plan_warnings(Transform("silver:clean"), explain_frame(result.call_again()))
-    assert re.findall("deduplicates|window|input_file_name", " ".join(warnings)) == expected
+@pytest.mark.parametrize("is_cached", [False, True])
+def test_warnings_are_about_the_input_and_not_a_lookup(spark, function, expected, is_cached):
+    cached = []
+
+    def call(df):
+        if not is_cached:
+            return function(df)
+        cached.append(function(df).cache())
+        return cached[-1].filter("true")
+
+    result = apply(spark, build_deliveries(spark, 1), call, max_rows=10)
+    plan = explain_frame(result.call_again())
+    for rows in cached:
+        rows.unpersist()
+
+    found = re.findall("deduplicates|uses a window|an identity column", " ".join(list_plan_warnings("clean", plan)))
+    assert [*found, *(["input_file_name"] if reads_file_name(plan) else [])] == expected, plan
+    assert result.rows_in == 2
+
+
+def test_rows_of_one_version_are_counted_with_the_result(spark):
+    result = apply(spark, build_deliveries(spark, 3), lambda df: df.filter("id < 2").cache(), name="/t@v1")
+    assert (result.rows_in, result.rows_out) == (6, 2)
+
+
+def test_date_in_the_name_of_a_new_file_is_not_the_clock(spark):
+    today = datetime.date.today()
+
+    def clean(df, delivery):
+        day = datetime.date.fromisoformat(delivery.name[-10:])
+        return df.withColumns({"file": F.lit(delivery.name), "day": F.lit(day), "seen": F.lit(today)})
+
+    rows = spark.range(2).withColumn(SRC, F.lit(f"/in/orders_{today}"))
+    assert list(examine_transform(apply(spark, rows, clean, max_rows=10), RowMapping(), ["id"])) == ["seen"]
 
 
 @pytest.mark.parametrize(("condition", "hazards"), [("op = 'x'", 1), ("op = '1'", 0), ("int(op) = 1", 0), ("new", 0)])
@@ -130,5 +177,5 @@ def test_dropped_deletes_are_counted_if_the_condition_fits_the_input(spark, tmp_
     transform = Transform(lambda df: df.filter("id = 2").withColumn("new", F.lit(False)))
     options = FileOptions(mapping=RowMapping(delete_when=condition))
     types = Types(build_schema(id="long"), build_schema(qty="long"))
-    result = open_records(spark, Deliveries([tmp_path / "a.csv"], transform), options, types)
+    result = open_records(spark, Deliveries([tmp_path / "a.csv"], transform, describe), options, types)
     assert (result.rows.count(), len(result.origin.hazards)) == (1, hazards)

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Collection, Sequence
+from collections.abc import Collection, Mapping, Sequence
 from dataclasses import replace
 from typing import ClassVar
 
@@ -12,7 +12,10 @@ from lakelog.ingest.messages.kafka import DerivedTopic
 from lakelog.model.hints import name_option, spell_option
 from lakelog.model.input_settings import ALIASES, format_aliases
 from lakelog.model.names import to_local_path
+from lakelog.model.transform import Deliveries
 from lakelog.sources.files import name_order
+from lakelog.sources.files.deliveries import Delivery, take_inventory
+from lakelog.sources.files.described import describe_files
 from lakelog.sources.files.dumps import describe_last_dumps
 from lakelog.sources.files.parts import find_parts
 from lakelog.sources.files.sampling import layouts, reading, renamings, repeated_keys
@@ -67,6 +70,17 @@ class DirectorySampler(Sampler[DirectorySettings]):
     def read(self, keys: Sequence[str], named: Collection[str]) -> Sample | DerivedTopic:
         """Sample the first files and the last."""
         return reading.sample_directory(self.start_spark, self.source, keys, named)
+
+    def open_deliveries(self, sample: Sample, *, is_adopted: bool) -> Mapping[str, Deliveries]:
+        """Open each sampled layout, whose files are the deliveries."""
+        assert isinstance(sample, FileSample)
+        source = self.source
+        deliveries = [Delivery(file.name, [file]) for file in sample.files]
+        if source.sync:
+            # The part of a dump is described by that dump.
+            deliveries += take_inventory(source, source.list_files(), {}).deliveries
+        describe = describe_files(self.topic, source.directory, deliveries)
+        return {name: source.deliver(self.topic, rows, describe) for name, rows in self.open_inputs(sample).items()}
 
     def find_dumps(self, sample: Sample, keys: Sequence[str]) -> str | None:
         """Compare the keys of the newest files."""
