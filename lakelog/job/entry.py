@@ -79,12 +79,17 @@ def main(arguments: Sequence[str] | None = None) -> None:
         raise JobFailed(outcome.error, outcome.exit_code, outcome.message)
 
 
+def _print_message(line: str) -> None:
+    sys.stderr.write(line + "\n")
+
+
 def _run_and_report(arguments: Sequence[str], signals: Signals | None = None) -> Outcome:
     try:
         with command_line_hints():
-            parsed = parse(arguments)
+            with print_warnings(_print_message):
+                parsed = parse(arguments)
             address_advice(config=parsed.config, root=parsed.root)
-            with print_warnings(lambda line: sys.stderr.write(line + "\n"), debug=parsed.debug):
+            with print_warnings(_print_message, debug=parsed.debug):
                 outcome = run_command(parsed, signals)
     except HelpShown:
         return Outcome("")

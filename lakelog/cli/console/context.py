@@ -16,8 +16,10 @@ from typer.core import TyperCommand
 from lakelog.cli.console import output
 from lakelog.cli.console.help import format_argument, write_parameters
 from lakelog.cli.console.input import require_choice
+from lakelog.cli.console.repeated import list_given
 from lakelog.errors import NOTHING_WRITTEN, UNSUPPORTED_FEATURE, InvalidRequest, LakelogError, NotReady
 from lakelog.job.commands.flags import INPUT_FLAGS, Flags
+from lakelog.job.commands.repeated import warn_of_repeated
 from lakelog.job.config.invocation import address_advice
 from lakelog.job.config.source_options import parse_inputs
 from lakelog.job.interrupt import Signals
@@ -199,9 +201,10 @@ class Command(TyperCommand):
         write_parameters(self.get_params(ctx), formatter)
 
     def parse_args(self, ctx: Any, args: list[str]) -> list[str]:
-        """Turn each ``--config`` that gives a setting into ``--set``, then parse as usual."""
+        """Turn each ``--config`` that gives a setting into ``--set``, warn of repeated options, and parse as usual."""
         if any("--set" in parameter.opts for parameter in self.params):
             args = list(map(_respell_setting, args, [*args[1:], ""]))
+        warn_of_repeated(list_given(self.params, args))
         return super().parse_args(ctx, args)
 
 
@@ -266,6 +269,9 @@ def register_command(
             topic = arguments.get("topic")
             context.with_resource(hints_for_topic(topic if isinstance(topic, str) else None))
             before: CommandContext = context.find_root().obj or CommandContext()
+            if before.signals.ends_session:
+                both = [(name, value) for name in ("root", "config") for value in (vars(before)[name], arguments[name])]
+                warn_of_repeated((f"--{name}", value) for name, value in both if value is not None)
             options = {option: arguments.pop(option) or getattr(before, option) for option in COMMON_OPTIONS}
             call = CommandContext(**options, signals=before.signals)
             # A command inside the shell keeps the options with which the user started the shell.

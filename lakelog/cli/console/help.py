@@ -7,7 +7,9 @@ from typing import Any
 
 from typer.core import TyperGroup
 
+from lakelog.cli.console.repeated import list_given
 from lakelog.ingest.options import FILE_OPTIONS, KAFKA_OPTIONS
+from lakelog.job.commands.repeated import warn_of_repeated
 from lakelog.model.mapping import MAPPING_OPTIONS
 from lakelog.sources.files.options import FOLDER_OPTIONS
 
@@ -27,7 +29,7 @@ MAIN_OPTIONS = "Options"
 OPTION_GROUPS: Mapping[str, Collection[str]] = {
     MAIN_OPTIONS: ("delete_when", "sync"),
     "Rows and columns": (*MAPPING_OPTIONS, "types", "insert_only", "change_only"),
-    "The topic": ("setting", "topic_settings", "partitions", "deletion_vectors"),
+    "The topic": ("setting", "topic_settings", "partitions", "deletion_vectors", "after"),
     "Files and folders": FOLDER_OPTIONS,
     "File formats": FILE_OPTIONS,
     "Kafka and other sources": (*KAFKA_OPTIONS, "decode", "starting_offsets", "starting_version", "source_option"),
@@ -90,6 +92,11 @@ def _describe(parameter: Any) -> tuple[str, str]:
 
 class CommandGroup(TyperGroup):
     """A group that lists its commands with their complete summaries; at the top level, under `SECTIONS`."""
+
+    def parse_args(self, ctx: Any, args: list[str]) -> list[str]:
+        """Warn of repeated options before the command's name, and parse as usual."""
+        warn_of_repeated(list_given(self.params, args, is_group=True))
+        return super().parse_args(ctx, args)
 
     def format_options(self, ctx: Any, formatter: Any) -> None:
         """Write the options, and then the commands."""

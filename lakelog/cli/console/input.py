@@ -25,6 +25,7 @@ from lakelog.errors import (
     extend_message,
 )
 from lakelog.ingest.identity import expand_glob
+from lakelog.job.commands.repeated import warn_of_repeated
 from lakelog.model.config import did_you_mean
 from lakelog.model.key_text import parse_key_text
 
@@ -120,13 +121,14 @@ def write_problems(file: Path | None) -> Iterator[int]:
 
 def parse_settings(texts: Sequence[str] | None, option: str = "--set") -> dict[str, str | None]:
     """Parse the NAME=VALUE arguments of an option."""
-    pairs: dict[str, str | None] = {}
+    pairs: list[tuple[str, str]] = []
     for text in texts or []:
         name, equals, value = text.partition("=")
         if not equals:
             raise InvalidConfig(f"{option} {text}: write NAME=VALUE.")
-        pairs[name.strip()] = value
-    return pairs
+        pairs.append((name.strip(), value))
+    warn_of_repeated((f"{option} {name}", value) for name, value in pairs)
+    return dict(pairs)
 
 
 def parse_key(text: str | None, topic: Any) -> Any:

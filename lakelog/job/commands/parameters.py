@@ -8,6 +8,7 @@ from typing import NoReturn
 
 from lakelog.errors import InvalidRequest
 from lakelog.job.commands.flags import INPUT_FLAGS, JOB_FLAGS, Flags
+from lakelog.job.commands.repeated import StoreLast
 from lakelog.model.options import Option
 
 COMMANDS = (
@@ -68,6 +69,8 @@ def _build_parser() -> Parser:
 
     def add_command(name: str, summary: str, *, topic: bool = True, all: str = "") -> Parser:
         command = verbs.add_parser(name, help=summary, description=summary, allow_abbrev=False)
+        for action in (None, "store"):
+            command.register("action", action, StoreLast)
         command.add_argument("--root", help="the lake (default: LAKELOG_ROOT, then lakelog.toml)")
         command.add_argument("--config", help="path of lakelog.toml (default: the nearest in this or a parent folder)")
         command.add_argument("--debug", action="store_true", help="print the log and tracebacks to standard error")
