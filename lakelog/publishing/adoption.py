@@ -13,7 +13,7 @@ from lakelog.model.comments import walk_fields
 from lakelog.model.config import KEPT_COLUMNS, did_you_mean
 from lakelog.model.hints import spell_option
 from lakelog.model.names import TableRef, format_json_key, quote_identifier
-from lakelog.model.records import Types, format_ddl
+from lakelog.model.records import Types, build_not_null_sql, format_ddl
 from lakelog.model.spark_functions import F
 from lakelog.model.text import format_count
 from lakelog.model.widening import build_struct
@@ -231,23 +231,25 @@ def count_rows(existing: ExistingTable) -> int:
     """Count the rows, after checking that the key identifies each.
 
     Raises:
-        InvalidRequest: A key is repeated, or has a NULL column (INVALID_KEYS).
+        InvalidRequest: A key is repeated, or NULL in all its columns (INVALID_KEYS).
     """
-    keys = [quote_identifier(to_topic_name(name)) for name in existing.keys]
-    has_null = " OR ".join(f"key.{name} IS NULL" for name in keys)
-    groups = existing.select_records().groupBy("key").count().selectExpr("*", f"{has_null} AS has_null")
+    records = existing.select_records()
+    # As in an append, a NULL in one part of a key is a value like any other.
+    is_null = f"NOT {build_not_null_sql('key', records.schema['key'].dataType)}"
+    groups = records.groupBy("key").count().selectExpr("*", f"{is_null} AS is_null")
     with tables.translate_errors(existing.table):
         total, nulls, repeated = groups.selectExpr(
-            "coalesce(sum(`count`), 0)", "sum(if(has_null, `count`, 0))", "count_if(`count` > 1 AND NOT has_null)"
+            "coalesce(sum(`count`), 0)", "sum(if(is_null, `count`, 0))", "count_if(`count` > 1 AND NOT is_null)"
         ).collect()[0]
         if not nulls and not repeated:
             return int(total)
         worst = (
-            groups.filter("`count` > 1 AND NOT has_null")
+            groups.filter("`count` > 1 AND NOT is_null")
             .orderBy("count", "key", ascending=[False, True])
             .limit(MAX_EXAMPLES)
         )
-        examples = {format_json_key(key): count for key, count in worst.selectExpr("to_json(key)", "`count`").collect()}
+        as_json = "to_json(key, map('ignoreNullFields', 'false'))"
+        examples = {format_json_key(key): count for key, count in worst.selectExpr(as_json, "`count`").collect()}
         period = _find_period_column(existing) if repeated else None
     fix = f"Correct those rows, or choose key columns that identify a row in place of {', '.join(existing.keys)}."
     if period:
@@ -259,7 +261,8 @@ def count_rows(existing: ExistingTable) -> int:
         )
     listed = ", ".join(f"{key} in {count:,} rows" for key, count in examples.items())
     problems = [f"{format_count(repeated, 'repeated key')}, such as {listed}"] if repeated else []
-    problems += [f"{format_count(nulls, 'row')} with NULL in the key"] if nulls else []
+    where = "the key" if len(existing.keys) == 1 else "every column of the key"
+    problems += [f"{format_count(nulls, 'row')} with NULL in {where}"] if nulls else []
     raise InvalidRequest(
         f"{existing.table} has {', and '.join(problems)}.",
         effect=NOTHING_WRITTEN,
