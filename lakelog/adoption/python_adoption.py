@@ -9,11 +9,12 @@ from typing import TYPE_CHECKING, Any
 
 from lakelog.adoption.adoption import Adoption, AdoptionOptions
 from lakelog.errors import NOTHING_WRITTEN, InvalidRequest
+from lakelog.model.dependencies import AFTER
 from lakelog.model.names import check_topic_name
 from lakelog.model.results import Adopted
 from lakelog.model.text import hints_for_config
 from lakelog.setup.init import Choices
-from lakelog.setup.keywords import check_types, parse_location, parse_source_keywords, parse_topic_settings
+from lakelog.setup.keywords import check_types, join_names, parse_location, parse_source_keywords, parse_topic_settings
 from lakelog.setup.python_init import TopicStore, WarningDialog
 from lakelog.setup.setup_plan import apply_setup, plan_setup
 from lakelog.setup.topic_setup import SetupRequest
@@ -39,6 +40,7 @@ def adopt_with_source(
     others = dict(keywords)
     own = {name: others.pop(name, None) for name in ("delete_when", "sync", "types", "yes", "replace")}
     check_types(**own, dry_run=dry_run)
+    after = join_names(AFTER, others.pop(AFTER, None))
     for name in ("trial", "correct", "accept_differences"):
         flag = getattr(options, name)
         if not (isinstance(flag, bool) or (name, flag) == ("correct", None)):
@@ -59,6 +61,7 @@ def adopt_with_source(
         deletion_vectors=False,
         settings=parse_topic_settings(settings, Path.cwd()),
         in_catalog="/" not in lake.root,
+        after=None if after is None else [after],
     )
     dialog = WarningDialog(topic)
     course = Adoption(options, TopicStore(lake, dialog), dialog)
@@ -67,5 +70,5 @@ def adopt_with_source(
         if not dry_run:
             apply_setup(plan)
     # The topic stores everything else, so the trial's configuration stays valid after the switch.
-    section = {"sources": plan.section["sources"]}
+    section = {name: plan.section[name] for name in (AFTER, "sources") if name in plan.section}
     return replace(course.result, configuration={"root": lake.root, "topics": {topic: section}})

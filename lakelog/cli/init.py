@@ -85,6 +85,7 @@ def init(
         deletion_vectors=deletion_vectors,
         settings=keywords.parse_topic_settings(parse_settings(topic_settings, "--set"), draft.file.parent.resolve()),
         in_catalog="/" not in str(draft.settings.root),
+        after=flags.after,
     )
     plan = setup.set_up(call, draft, request, Initialization)
     log = None if dry_run else plan.course.store.open_lake().topic(topic).log

@@ -81,7 +81,8 @@ def run(
         # Each cycle has shown its own warnings and errors.
         return report_run(call, result, [])
     if not (quiet or call.json):
-        if all_topics and (idle := [item.topic for item in list_runs(result) if item.is_idle and not item.pause]):
+        idle = [item.topic for item in list_runs(result) if item.is_idle and not (item.pause or item.waiting_for)]
+        if all_topics and idle:
             output.print_line(f"Nothing to do: {', '.join(idle)}")
         if all_topics:
             reports.print_unloaded_files(list_runs(result))

@@ -43,6 +43,11 @@ class SourceFlags(Flags):
         "Pass the rows through this PySpark function. Its module is beside lakelog.toml, or installed.",
         metavar="MODULE:FUNCTION",
     )
+    after: list[str] | None = flag(
+        None,
+        "The topics to load first, separated by commas, or none. Default: those whose tables the transform reads.",
+        metavar="TOPICS",
+    )
     types: str | None = flag(
         None, "Types to use in place of inferred ones: 'zip STRING, price DECIMAL(18,4)'.", metavar="DDL"
     )

@@ -71,6 +71,7 @@ class Lake(BaseLake):
         recursive: bool = False,
         decode: str | Mapping[str, Any] | None = None,
         where: str | None = None,
+        after: str | Sequence[str] | None = None,
         settings: Mapping[str, Any] | None = None,
         deletion_vectors: bool = False,
         yes: bool = False,
@@ -96,6 +97,8 @@ class Lake(BaseLake):
             recursive: Also load the files in subdirectories.
             decode: The format of messages, such as ``"debezium"``, as in `Topic.append`.
             where: Load only the rows that match this SQL condition.
+            after: The topics that a run loads before this one, or ``"none"``. By default, those whose tables the
+                transform reads.
             settings: Topic settings, such as ``{"quality.suites": "./expectations"}``. A repeated call applies them
                 too, and keeps those that it leaves out. In a catalog, ``{"publish.table": False}`` leaves out the
                 published table, and readers query the topic's view.
@@ -157,6 +160,7 @@ class Lake(BaseLake):
             settings=settings,
             deletion_vectors=deletion_vectors,
             accept=yes,
+            after=join_names("after", after),
             start_over=replace,
             dry_run=dry_run,
         )
@@ -209,7 +213,7 @@ class Lake(BaseLake):
             ignore_columns: The columns to add to the topic's list of those that are not compared with the table, such
                 as the id of a run. ``"none"`` empties the list.
             accept_differences: Switch even if the two jobs differ, and keep the table's rows where they do.
-            source_options: The keywords of `init` for the source, such as ``delete_when``, ``select`` and ``yes``.
+            source_options: The keywords of `init` for the source, such as ``delete_when``, ``after`` and ``yes``.
                 ``starting_version``, ``starting_after`` or ``starting_offsets`` states the old job's position.
                 ``replace=True`` deletes the topic, and starts again from the table's rows.
 
@@ -218,8 +222,8 @@ class Lake(BaseLake):
             also the ``configuration`` for `run` and `compare`.
 
         Raises:
-            InvalidRequest: A key is repeated or NULL (INVALID_KEYS), a column is unknown, the name is taken, or the
-                corrections are not confirmed. The table is unchanged.
+            InvalidRequest: A key is repeated or all NULL (INVALID_KEYS), a column is unknown, the name is taken, or
+                the corrections are not confirmed. The table is unchanged.
             Refused: Another topic publishes to the table, it changed during the adoption (SOURCE_CHANGED), or the old
                 job's position has to be stated (POSITION_UNKNOWN). The table is unchanged.
             GateFailed: The trial and the old job differ (SOURCE_DIFFERS). The table is unchanged.

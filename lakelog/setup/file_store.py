@@ -2,10 +2,11 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Mapping, Sequence
 from typing import TYPE_CHECKING, Any
 
 from lakelog.job.config.settings import Settings
+from lakelog.model.dependencies import AFTER, Dependencies
 from lakelog.setup import init, kept_options, topic_setup
 from lakelog.setup.draft import ConfigDraft
 from lakelog.setup.replacement import Replacement
@@ -55,6 +56,15 @@ class FileStore(Store):
     def remember(self, request: SetupRequest, section: Section, earlier: Replacement | None) -> dict[str, str]:
         """Record which options came from the command."""
         return {} if earlier is None else earlier.record_options(section)
+
+    def recall_after(self, topic: str) -> Sequence[str] | None:
+        """Return the section's ``after``."""
+        return self.draft.settings.after.get(topic, ()) if AFTER in self.existing else None
+
+    def list_declared(self) -> Dependencies:
+        """Return the ``after`` of the file's topics."""
+        settings = self.draft.settings
+        return {name: settings.after.get(name, ()) for name in settings.topics}
 
     def declare(self, request: SetupRequest, section: Section, *, is_repeated: bool) -> Settings:
         """Put the section into the draft of the file."""

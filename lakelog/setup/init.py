@@ -64,6 +64,7 @@ COMMENTS = {
     "key": "The columns that identify a row.",
     "value": "The other columns. To add or widen one, edit this line and run `lakelog apply`.",
     "order_by": "Of the changes to a row, the highest value wins, whenever it arrives.",
+    "after": "`lakelog run --all` loads these topics first, and waits while one of them is not up to date.",
     "sources": "`lakelog run --all` loads what is new here, exactly once.",
 }
 

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import json
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Mapping, Sequence
 from dataclasses import replace
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
@@ -17,6 +17,7 @@ from lakelog.ingest.messages.options import READ_LOGICAL_TYPES
 from lakelog.ingest.messages.shapes import NUMBERS
 from lakelog.job.config.settings import Settings, parse_mapping
 from lakelog.model.declarations import TopicDeclaration
+from lakelog.model.dependencies import AFTER
 from lakelog.model.names import check_topic_name, quote_identifier
 from lakelog.model.ordering import add_order_by
 from lakelog.model.records import format_ddl
@@ -27,6 +28,7 @@ from lakelog.model.warning import warn
 from lakelog.setup.init import ADJUSTABLE, NONE, Choices, split_names
 from lakelog.setup.kept_options import CHOICES, keep_options, warn_of_dropped
 from lakelog.setup.keywords import KEYWORDS, parse_source_keywords, parse_topic_settings
+from lakelog.setup.lookups import add_after
 from lakelog.setup.replacement import Replacement, has_topic
 from lakelog.setup.setup_plan import Initialization, Section, Store, apply_setup, plan_setup, preview_plan
 from lakelog.setup.topic_setup import Dialog, SetupRequest, derive_section
@@ -73,6 +75,7 @@ def init_topic(
     types: str | None,
     settings: Mapping[str, Any] | None,
     deletion_vectors: bool,
+    after: str | None,
     accept: bool,
     start_over: bool,
     dry_run: bool,
@@ -91,6 +94,7 @@ def init_topic(
         deletion_vectors=deletion_vectors,
         settings=parse_topic_settings(settings, Path.cwd()),
         in_catalog="/" not in lake.root,
+        after=None if after is None else [after],
     )
     dialog = WarningDialog(topic)
     with hints_for_config(is_file=False):
@@ -101,6 +105,7 @@ def init_topic(
         if not dry_run:
             apply_setup(plan)
             section = _describe_topic(lake.topic(topic)._context, section["sources"][0])
+            section = add_after(section, plan.section.get(AFTER))
     return {"root": lake.root, "topics": {topic: section}}
 
 
@@ -149,6 +154,16 @@ class TopicStore(Store):
         if earlier is not None:
             warn_of_dropped(self._dialog, _read_last_options(earlier), source)
         return {SETTLED: _format_settled(request, source)}
+
+    def recall_after(self, topic: str) -> Sequence[str] | None:
+        """Return the ``after`` of the last call."""
+        properties = self._lake.topic(topic)._context.properties if has_topic(self._lake, topic) else {}
+        names: list[str] | None = json.loads(properties.get(SETTLED, "{}")).get(AFTER)
+        return names
+
+    def remember_after(self, names: Sequence[str], properties: Mapping[str, str]) -> dict[str, str]:
+        """Add ``after`` to what the call has settled."""
+        return {SETTLED: json.dumps({**json.loads(properties[SETTLED]), AFTER: list(names)}, sort_keys=True)}
 
     def declare(self, request: SetupRequest, section: Section, *, is_repeated: bool) -> Settings:
         """Declare a new topic. Of an existing topic, only the given settings can change."""

@@ -8,16 +8,18 @@ from __future__ import annotations
 
 import functools
 from abc import ABC, abstractmethod
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass, replace
 from typing import TYPE_CHECKING, Any
 
 from lakelog.api.operations.topics.declarations import apply_declarations
 from lakelog.errors import InvalidRequest
+from lakelog.job.config.after import require_known
 from lakelog.job.config.settings import Settings
 from lakelog.model.config import ALL_VECTORS
+from lakelog.model.dependencies import Dependencies
 from lakelog.model.results.previews import TransformPreview
-from lakelog.setup import kept_options, kept_settings
+from lakelog.setup import kept_options, kept_settings, lookups
 from lakelog.setup.init import split_names
 from lakelog.setup.preview import preview_transform
 from lakelog.setup.replacement import Replacement
@@ -30,6 +32,7 @@ if TYPE_CHECKING:
     from pyspark.sql import SparkSession
 
     from lakelog.api.base_lake import BaseLake
+    from lakelog.sources.sample import Sample
 
 # A topic's section of lakelog.toml.
 Section = dict[str, Any]
@@ -73,6 +76,18 @@ class Store(ABC):
         """Return the properties of the log that the next setup reads. ``earlier`` is what a new topic replaces."""
 
     @abstractmethod
+    def recall_after(self, topic: str) -> Sequence[str] | None:
+        """Return the ``after`` that the topic has, or None if nobody has chosen one."""
+
+    def remember_after(self, names: Sequence[str], properties: Mapping[str, str]) -> dict[str, str]:
+        """Return those of the ``properties`` from `remember` that have to change for ``after``."""
+        return {}
+
+    def list_declared(self) -> Dependencies:
+        """Return the ``after`` of every topic that the store knows of. It is empty for most."""
+        return {}
+
+    @abstractmethod
     def declare(self, request: SetupRequest, section: Section, *, is_repeated: bool) -> Settings:
         """Return the settings to apply for a section. Writes nothing."""
 
@@ -88,6 +103,7 @@ class Course(ABC):
         properties: What to remember in the topic's log. `draft` sets it.
         is_repeated: The topic is set up already. `draft` sets it.
         kept_options: The source's options that a replacement takes from the earlier setup. `draft` sets them.
+        lookups: The other topics whose tables the transform reads, if `draft` has sampled the source.
     """
 
     def __init__(self, store: Store, dialog: Dialog) -> None:
@@ -96,10 +112,17 @@ class Course(ABC):
         self.properties: dict[str, str] = {}
         self.is_repeated = False
         self.kept_options: set[str] = set()
+        self.lookups: list[str] = []
 
     def derive(self, request: SetupRequest) -> Section:
         """Sample the source, and return the section that fits it."""
-        return derive_section(request, self.dialog, lambda: self.start_spark(request), self.store.read_defaults())
+
+        def find_lookups(sample: Sample) -> None:
+            if request.after is None:
+                self.lookups = lookups.find_lookups(self.store.open_lake(), request.topic, sample)
+
+        defaults = self.store.read_defaults()
+        return derive_section(request, self.dialog, lambda: self.start_spark(request), defaults, find_lookups)
 
     def start_spark(self, request: SetupRequest) -> SparkSession:
         """Return the session in which to read a sample."""
@@ -198,6 +221,9 @@ def plan_setup(request: SetupRequest, course: Course) -> SetupPlan:
         if (source_table := correct_kind(request.source_table, error)) is None:
             raise
         return plan_setup(replace(request, source_table=source_table), course)
+    if (after := _choose_after(request, course)) is not None:
+        section = lookups.add_after(section, after)
+        course.properties |= course.store.remember_after(after, course.properties)
     settings = course.store.declare(request, section, is_repeated=course.is_repeated)
     course.properties |= kept_settings.record_given(request)
     if table := kept_options.find_source(request, kept_options.list_sources(section)):
@@ -205,6 +231,26 @@ def plan_setup(request: SetupRequest, course: Course) -> SetupPlan:
         kept = source.SETTINGS if course.is_repeated else course.kept_options
         course.properties |= source.record_setup(request.source_table, kept=kept)
     return SetupPlan(request, course, section, settings, course.review(settings))
+
+
+def _choose_after(request: SetupRequest, course: Course) -> Sequence[str] | None:
+    """Check the topics that the user has named, or else keep and propose some."""
+    store = course.store
+    declared = store.list_declared()
+    given = lookups.parse_names(request.after)
+    if given is None:
+        return lookups.settle_after(
+            request.topic,
+            course.lookups,
+            course.dialog,
+            earlier=store.recall_after(request.topic),
+            declared=declared,
+            is_repeated=course.is_repeated,
+        )
+    if not set(given) <= {*declared, request.topic}:
+        lake = store.open_lake()
+        require_known(request.topic, given, [*declared, *(lake.topics() if lake._context.is_lake() else ())])
+    return given
 
 
 def apply_setup(plan: SetupPlan) -> None:

@@ -53,6 +53,7 @@ class SetupRequest:
         keeps_arrival: It exists without an ordering column, so none is proposed.
         in_catalog: The lake is a catalog schema, where the topic gets views.
         adopted: The table that the topic adopts, whose types replace the sampled types.
+        after: The topics to load first, as the user has named them. None leaves that to a proposal.
     """
 
     topic: str
@@ -69,6 +70,7 @@ class SetupRequest:
     keeps_arrival: bool = False
     in_catalog: bool = False
     adopted: ExistingTable | None = None
+    after: Sequence[str] | None = None
 
     @property
     def source(self) -> Source:
@@ -127,9 +129,15 @@ class Dialog(ABC):
 
 
 def derive_section(
-    request: SetupRequest, dialog: Dialog, start_spark: Callable[[], SparkSession], defaults: Mapping[str, Any]
+    request: SetupRequest,
+    dialog: Dialog,
+    start_spark: Callable[[], SparkSession],
+    defaults: Mapping[str, Any],
+    on_transformed: Callable[[Sample], None] = lambda sample: None,
 ) -> dict[str, Any]:
     """Sample the source, and return the topic's section of lakelog.toml without the settings in ``defaults``.
+
+    ``on_transformed`` is called with the result of the source's transform, if it has one.
 
     Raises:
         InvalidRequest: The source cannot be sampled, a choice does not fit it, or a proposal was not accepted.
@@ -151,6 +159,7 @@ def derive_section(
         sample, added, notes = transform_sample(sampler, sample, source.transform, request.adopted)
         for note in notes:
             dialog.inform(note)
+        on_transformed(sample)
         request = replace(request, source_table={**request.source_table, **added})
 
     def shape(sample: Sample | DerivedTopic) -> Sample | DerivedTopic:

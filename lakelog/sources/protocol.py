@@ -117,7 +117,7 @@ class Source(ABC):
         """Return what determines the source's behavior, for the digest of a run's configuration."""
         if self.transform is not None:
             return replace(self, transform=None).describe_settings() | self.transform.describe_settings()
-        return {name: value for name, value in asdict(self).items() if name != TRANSFORM}
+        return {name: value for name, value in asdict(self).items() if name not in (TRANSFORM, "pinned")}
 
     def override(self, options: Mapping[str, Any]) -> Source:
         """Return the source with some of its `SETTINGS` replaced by the options of a command."""
@@ -189,6 +189,10 @@ class Source(ABC):
 
     def watch(self, *, is_continuous: bool = False) -> Source:
         """Return the source as prepared for frequent questions from this process, or for a continuous run."""
+        return self
+
+    def pin(self, start_spark: Callable[[], SparkSession]) -> Source:
+        """Return a source that leaves what arrives from now on to a later run. Its field ``pinned`` has the limit."""
         return self
 
     def measure_backlog(self, topic: Topic) -> Backlog | None:

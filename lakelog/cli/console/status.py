@@ -10,6 +10,7 @@ from lakelog.cli.console import output
 from lakelog.cli.console.erasure import describe_retained
 from lakelog.cli.console.removed_inputs import describe_lost_files
 from lakelog.errors import UNSUPPORTED_FEATURE, LakelogError, TopicNotFound
+from lakelog.model.dependencies import describe_wait
 from lakelog.model.hints import cli_hint
 from lakelog.model.results import BROKEN, FAILED, INTERRUPTED
 from lakelog.model.results.steps import describe_unloaded_files
@@ -122,6 +123,8 @@ def print_status(
             output.print_message(f"{topic.topic}: {sentence}")
         if topic.pause is not None:
             output.print_line(f"{topic.topic}: {topic.pause.describe()}")
+        if topic.topic in freshness and (lookups := freshness[topic.topic].waiting_for):
+            output.print_line(f"{topic.topic}: in the last run, its sources were {describe_wait(lookups)}.")
         for sentence in describe_retained(topic, details=details):
             output.print_line(f"{topic.topic}: {sentence}")
         if not details:
@@ -252,6 +255,8 @@ def describe_state(topic: TopicStatus, freshness: Freshness | None) -> str:
         return "stale"
     if published == "changed":
         return "published table changed"
+    if freshness.waiting_for:
+        return "waiting"
     if freshness.last_outcome == INTERRUPTED and not freshness.running:
         return "run interrupted"
     if published in ("behind", "unpublished"):

@@ -26,6 +26,7 @@ STATE_STYLES = {
     "ok": "done",
     "loading": "accepted",
     "paused": "due",
+    "waiting": "due",
     "load due": "due",
     "publish due": "due",
     "run interrupted": "due",
@@ -121,7 +122,8 @@ def _draw_charts(topic: TopicView) -> list[Chart]:
     ratios = {"dirty": growth.build_dirty_ratio_series(runs)}
     draw("Dirty ratio", "of the dirtiest partition before cleaning", ratios, charts.format_percent, y_max=1.0)
     recent = [
-        (growth.get_start_time(run), _get_step_seconds(run), run["outcome"] == "done") for run in runs[-MAX_BARS:]
+        (growth.get_start_time(run), _get_step_seconds(run), run["outcome"] in ("done", "waiting"))
+        for run in runs[-MAX_BARS:]
     ]
     if recent:
         caption = f"seconds per step, last {format_count(len(recent), 'run')}"

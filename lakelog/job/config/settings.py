@@ -18,6 +18,7 @@
     key = "order_id BIGINT"      # key, value, partitions and settings take effect with `lakelog apply`
     value = "status STRING, updated_at TIMESTAMP"
     order_by = "updated_at"
+    after = ["people"]           # topics whose tables its transform reads, and which a run loads first
     settings = {"unknown.columns" = "add"}
     sources = [
         "./in/orders",
@@ -48,6 +49,7 @@ from typing import TYPE_CHECKING, Any
 
 from lakelog.errors import InvalidConfig, InvalidRequest, LakelogError, extend_message
 from lakelog.ingest.messages.credentials import REFERENCE
+from lakelog.job.config.after import parse_after
 from lakelog.model.config import SETTINGS, TopicConfig, did_you_mean, parse
 from lakelog.model.declarations import TopicDeclaration
 from lakelog.model.hints import command_hint
@@ -89,6 +91,7 @@ TOPIC_TYPES: Mapping[str, SettingType] = {
     "key": str,
     "value": str,
     "order_by": (str, list),
+    "after": (list, str),
     "partitions": int,
     "settings": dict,
     "compare": dict,
@@ -124,6 +127,7 @@ class Settings:
         webhook: The reference to the URL that receives alerts, such as ``env:NAME``.
         s3: Whether the session needs the S3 connector for its input.
         is_mapping: Whether a Python caller passed the settings as a mapping instead of a file.
+        after: The topics that a run loads before a topic, because it reads their tables.
     """
 
     root: str | None = None
@@ -141,6 +145,7 @@ class Settings:
     webhook: str | None = None
     s3: bool = False
     is_mapping: bool = False
+    after: Mapping[str, tuple[str, ...]] = field(default_factory=dict)
 
     @property
     def _name(self) -> str:
@@ -398,6 +403,7 @@ def _parse_content(content: Mapping[str, Any], origin: _Origin) -> Settings:
         defaults=_parse_topic_settings(origin, content.get("defaults", {}), "defaults"),
         compared=_parse_compared(origin, content.get("topics", {})),
         webhook=_parse_webhook(origin, content.get("alerts", {})),
+        after=parse_after(content.get("topics", {}), origin),
     )
 
 

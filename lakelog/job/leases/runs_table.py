@@ -18,7 +18,7 @@ from lakelog.api.binding.lake_table import RUNS_SCHEMA
 from lakelog.errors import Conflict, Damaged, NotReady
 from lakelog.model.names import TableRef, quote_literal
 from lakelog.model.records import as_datetime
-from lakelog.model.results import Run
+from lakelog.model.results import WAITING, Run
 from lakelog.model.retry import retry_on_conflict
 from lakelog.model.warning import log_warning
 from lakelog.storage import frames, history, tables
@@ -34,6 +34,8 @@ if TYPE_CHECKING:
     from pyspark.sql import SparkSession
 
 ROW_TYPE = "run"
+# The column ``error`` of a run that waited for another topic. Only a run that brought its topic up to date has NULL.
+WAITED = "WAITING"
 # The timeout for a delta-rs write after a signal or a failed start, in seconds.
 WRITE_TIMEOUT_SECONDS = 20.0
 # The table is compacted after about this many writes. Files above the size are left until they expire.
@@ -230,6 +232,8 @@ def _build_file(rows: pyarrow.Table) -> writing.DataFile:
 
 def _build_row(run: Run) -> tuple[Any, ...]:
     error = None if run.error is None else str(run.error.get("error"))
+    if run.outcome == WAITING:
+        error = WAITED
     return (run.started_at, run.ended_at, run.run, ROW_TYPE, run.topic, error, run.to_json())
 
 

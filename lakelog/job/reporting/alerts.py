@@ -21,7 +21,7 @@ from lakelog.job.leases import lease, runs_table
 from lakelog.job.reporting.freshness import read_last_runs
 from lakelog.metadata.pause import TOPIC_PAUSED
 from lakelog.model.hints import cli_hint, shorten_message
-from lakelog.model.results import Run
+from lakelog.model.results import WAITING, Run
 from lakelog.model.text import drop_subject, join_lines
 from lakelog.storage.reader import open_table
 
@@ -34,7 +34,7 @@ RETRY_SECONDS = 60.0
 MAX_LINES = 20
 MAX_MESSAGE_LENGTH = 500
 # These errors say nothing about the health of a topic.
-IGNORED_ERRORS = (lease.RUN_IN_PROGRESS, Interrupted.name)
+IGNORED_ERRORS = (lease.RUN_IN_PROGRESS, Interrupted.name, runs_table.WAITED)
 
 
 class Alerts:
@@ -66,6 +66,8 @@ class Alerts:
         if webhook is None or time.monotonic() < self._retry_at:
             return
         failing = self._failing or {}
+        # A topic that waits has neither failed nor recovered. The topic that it waits for is announced.
+        reports = [report for report in reports if report.outcome != WAITING]
         errors: dict[str | None, Mapping[str, Any] | None] = {report.topic: report.error for report in reports}
         errors[None] = None if any(errors.values()) else error
         for report in reports:

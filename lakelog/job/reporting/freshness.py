@@ -50,6 +50,7 @@ class Freshness(Result):
         max_staleness_ms: The topic's limit for the time since the last success, if it has one.
         stale: Whether that limit is exceeded, or no run has succeeded yet.
         unreadable: The errors of the run reports, the sources and the published table, if they could not be read.
+        waiting_for: The topics for which the sources waited in the last run, each with the reason.
     """
 
     last_outcome: str | None = None
@@ -61,6 +62,7 @@ class Freshness(Result):
     max_staleness_ms: int | None = None
     stale: bool = False
     unreadable: list[str] = field(default_factory=list)
+    waiting_for: dict[str, str] = field(default_factory=dict)
 
 
 def read_last_runs(
@@ -177,4 +179,5 @@ def _build_freshness(
         max_staleness_ms=limit_ms,
         stale=limit_ms is not None and (age_ms is None or age_ms > limit_ms),
         unreadable=unreadable,
+        waiting_for={} if is_killed else dict(report.get("waiting_for", {})),
     )

@@ -40,6 +40,7 @@ GAUGES = {
     "lakelog_source_retained_bytes": "Log that a replication slot kept on its server in the last run.",
     "lakelog_source_verified_timestamp_seconds": "Time at which the topic was last proven equal to a database table.",
     "lakelog_paused_since_timestamp_seconds": "Start of the topic's pause, if the last run found it paused.",
+    "lakelog_waiting": "1 for each topic of after for which the sources waited in the last run.",
     MAX_STALENESS: "The topic's max.staleness.ms, a limit for the age of the last successful run.",
 }
 # A scrape sees only some of the runs, so these add up all that have written the file.
@@ -137,6 +138,7 @@ def _collect_samples(run: Run, previous: Sequence[Sample]) -> Samples:
             if "verified_at" in entry
         ],
         "lakelog_paused_since_timestamp_seconds": [({}, start) for start in pauses],
+        "lakelog_waiting": [({"after": name}, 1) for name in run.waiting_for],
         MAX_STALENESS: [({}, seconds) for seconds in limits],
         "lakelog_runs_total": _add_to_counter(own, "lakelog_runs_total", "outcome", outcomes),
         "lakelog_processed_total": _add_to_counter(own, "lakelog_processed_total", "kind", counts),

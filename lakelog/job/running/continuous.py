@@ -28,7 +28,7 @@ from lakelog.job.running.run import RunRequest, Watcher, build_unstarted, write_
 from lakelog.job.running.run_all import RunSummary, run_all, summarize
 from lakelog.model.hints import configure_hint
 from lakelog.model.records import as_datetime
-from lakelog.model.results import DONE, INTERRUPTED, Run
+from lakelog.model.results import DONE, INTERRUPTED, WAITING, Run
 from lakelog.model.waiting import wait_in_steps
 from lakelog.storage import own_session
 from lakelog.storage.local_spark.crashes import hide_py4j_logs
@@ -212,8 +212,9 @@ class ContinuousRun:
                 state.check_log_at = now + LOG_CHECK_SECONDS
                 self._check_log_size(name)
         requests = [self._adapt(item) for item in prepared.requests if self._topics[item.name].retry_at <= now]
+        resting = {name: state.report for name, state in self._topics.items() if state.report and state.retry_at > now}
         with engines.apply_session_conf():
-            summary = run_all(engines, requests, signals, bookkeeper=self._leases)
+            summary = run_all(engines, requests, signals, bookkeeper=self._leases, resting=resting)
         if signals.received is None and signals.late is None:
             # A topic that waits for a retry is left to other processes, so that someone can run it by hand.
             succeeded = {report.topic for report in summary.runs if report.outcome == DONE}
@@ -287,7 +288,9 @@ class ContinuousRun:
         for report in summary.runs:
             state = self._topics[report.topic]
             state.report = report
-            self._schedule(state, has_failed=report.error is not None)
+            # A run that waits has not tried its sources, so it does not end a series of failures.
+            if report.outcome != WAITING:
+                self._schedule(state, has_failed=report.error is not None)
             audit = report.step("check")
             if report.error is not None:
                 state.audited = None
@@ -308,7 +311,7 @@ class ContinuousRun:
         return max(self._interval, min(doubled, MAX_BACKOFF_SECONDS))
 
     def _report(self, summary: RunSummary, started: float) -> None:
-        succeeded = [item.topic for item in summary.runs if item.error is None and item.pause is None]
+        succeeded = [item.topic for item in summary.runs if item.outcome == DONE and item.pause is None]
         recovered = [name for name in succeeded if self._topics[name].failures]
         self._remember(summary, started)
         self._write_files()

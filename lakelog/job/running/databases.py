@@ -2,12 +2,14 @@
 
 from __future__ import annotations
 
+import contextlib
 from collections.abc import Callable, Collection
 from dataclasses import replace
 
 from lakelog.api.base_lake import BaseLake
 from lakelog.api.operations.topics.declarations import apply_declarations
-from lakelog.errors import InvalidConfig
+from lakelog.errors import InvalidConfig, NotFound
+from lakelog.job.config.after import require_known
 from lakelog.job.config.settings import Settings
 from lakelog.job.running.engines import Engines
 from lakelog.model.declarations import Applied
@@ -60,6 +62,8 @@ def prepare_databases(
 
 def apply_settings(lake: BaseLake, settings: Settings, topic: str | None, *, dry_run: bool) -> Applied:
     """Create or update the declared topics and those of the databases, or only one of them."""
+    if not settings.databases:
+        _require_lookups(lake, settings, settings.topics, topic)
     if not settings.databases or topic in settings.topics:
         return apply_declarations(lake, settings.select_topics(topic), dry_run=dry_run)
     engines = Engines.of(lake)
@@ -71,9 +75,21 @@ def apply_settings(lake: BaseLake, settings: Settings, topic: str | None, *, dry
     for plan in plans:
         plan.discover()
         declarations |= plan.declarations
+    if not any(plan.error for plan in plans):
+        _require_lookups(lake, settings, declarations, topic)
     if topic is not None:
         if topic not in declarations:
             raise InvalidConfig(f"{settings.lookup(topic).missing} No table of its databases has that topic either.")
         declarations = {topic: declarations[topic]}
     applied = apply_declarations(lake, declarations, dry_run=dry_run)
     return replace(applied, databases=[plan.build_report() for plan in plans])
+
+
+def _require_lookups(lake: BaseLake, settings: Settings, declared: Collection[str], only: str | None) -> None:
+    """Check the names in ``after``. The lake is read only if one of them is not ``declared``."""
+    for topic, lookups in settings.after.items():
+        if only in (None, topic) and not set(lookups) <= set(declared):
+            known = list(declared)
+            with contextlib.suppress(NotFound):
+                known += lake.topics()
+            require_known(topic, lookups, known)

@@ -73,6 +73,8 @@ class HeldLeases(Bookkeeper):
             return True
         if bool(held.report.get("pause")) != bool(result.pause):
             return True
+        if held.report.get("waiting_for", {}) != result.waiting_for:
+            return True
         period_ms = min(IDLE_RECORD_MS, (result.max_staleness_ms or 2 * IDLE_RECORD_MS) // 2)
         return not held.since <= now < held.since + period_ms - self._interval_ms
 

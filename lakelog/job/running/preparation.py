@@ -12,6 +12,7 @@ from typing import TYPE_CHECKING, NamedTuple
 
 from lakelog.api.base_lake import BaseLake, system_clock
 from lakelog.errors import NOTHING_WRITTEN, InvalidRequest, LakelogError, NotFound, Refused, TopicNotFound
+from lakelog.job.config.after import require_known
 from lakelog.job.config.settings import Settings
 from lakelog.job.config.source_options import select_sources
 from lakelog.job.interrupt import Signals
@@ -141,7 +142,12 @@ def prepare_run(
         for warning in settings.check_configured_topics(engines.cheapest):
             warn(warning)
 
+    # A topic that is named alone runs whatever the state of its lookups.
+    after = settings.after if options.topic is None else {}
+
     def check_applied(topic: Topic) -> None:
+        if undeclared := [name for name in after.get(topic.name, ()) if name not in sources]:
+            require_known(topic.name, undeclared, [*sources, *engines.cheapest.topics()])
         _require_table_in_project(settings, topic)
         if warning := settings.describe_unapplied(topic):
             with engines.starting:
@@ -156,6 +162,7 @@ def prepare_run(
             as_error=partial(explain_failure, settings, caller, name),
             on_open=check_applied,
             wait_ms=wait_ms,
+            after=after.get(name, ()),
         )
         for name, listed in sources.items()
     ]

@@ -11,7 +11,7 @@ import logging
 import time
 import uuid
 from collections import Counter
-from collections.abc import Callable, Iterator, Sequence
+from collections.abc import Callable, Iterator, Mapping, Sequence
 from contextlib import AbstractContextManager
 from dataclasses import dataclass, field, replace
 from os import PathLike
@@ -35,7 +35,7 @@ from lakelog.metadata.progress import read_progress, require_within_log
 from lakelog.metadata.tail import read_log_end
 from lakelog.model.hints import readdress_commands, repair_hint
 from lakelog.model.records import as_datetime
-from lakelog.model.results import DONE, FAILED, INTERRUPTED, NOTHING, SKIPPED, Pause, Result, Run, Step
+from lakelog.model.results import DONE, FAILED, INTERRUPTED, NOTHING, SKIPPED, WAITING, Pause, Result, Run, Step
 from lakelog.model.results.runs import Schedule, TableState
 from lakelog.model.retry import follow_retries
 from lakelog.model.text import hints_for_topic
@@ -93,6 +93,8 @@ class RunRequest:
         run: The run's id.
         lease: A lease that the run already holds.
         audited: A version of the latest table that has passed its audit, and needs no other.
+        after: The topics to load before this one, in a run of several.
+        waiting_for: Those that are not up to date, each with the reason. The sources are then left unread.
     """
 
     name: str
@@ -106,6 +108,8 @@ class RunRequest:
     run: str = field(default_factory=lambda: uuid.uuid4().hex)
     lease: Lease | None = None
     audited: int | None = None
+    after: Sequence[str] = ()
+    waiting_for: Mapping[str, str] = field(default_factory=dict)
 
 
 @dataclass
@@ -162,6 +166,9 @@ def execute(engines: Engines, request: RunRequest, signals: Signals, *, defers: 
         after = state.before if work.is_idle and error is None else _read_state(work)
         published = _read_published(work)
     outcome = DONE if error is None else INTERRUPTED if error.name == "INTERRUPTED" else FAILED
+    waiting_for = dict(request.waiting_for) if state.steps and state.pause is None else {}
+    if waiting_for and outcome == DONE:
+        outcome = WAITING
     result = Run(
         run=request.run,
         topic=request.name,
@@ -187,9 +194,11 @@ def execute(engines: Engines, request: RunRequest, signals: Signals, *, defers: 
         published=published,
         warnings=state.warnings,
         pause=state.pause,
+        waiting_for=waiting_for,
     )
     if work is not None and not signals.session_ended():
-        sources = [source.watch() for source in request.sources] if state.pause else request.sources
+        is_unread = state.pause or waiting_for
+        sources = [source.watch() for source in request.sources] if is_unread else request.sources
         result = replace(
             result,
             backlog=find_backlog_after_run(work.reader, sources, state.steps),
@@ -255,6 +264,7 @@ def _run_steps(engines: Engines, request: RunRequest, state: _RunState, signals:
     )
     state.work = work
     work.audited = request.audited
+    work.waiting_for = request.waiting_for
     log = work.reader.log
     commit_cache.watch(log.spark, log.silver, log.table, runs_table.get_runs_table(lake.root))
     _load_previous_schedule(work, state.lease)

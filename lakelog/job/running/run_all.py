@@ -5,7 +5,8 @@ from __future__ import annotations
 import contextlib
 import threading
 import time
-from collections.abc import Sequence
+import uuid
+from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field, replace
 from typing import Any
 
@@ -13,11 +14,10 @@ from lakelog.errors import Conflict, LakelogError
 from lakelog.job.interrupt import Interrupted, Signals
 from lakelog.job.leases import lease
 from lakelog.job.running.engines import Engines
+from lakelog.job.running.ordering import RunOrder
 from lakelog.job.running.run import RunRequest, build_unstarted, execute, record
-from lakelog.model.names import TableRef
-from lakelog.model.results import INTERRUPTED, Result, Run, Snapshot
+from lakelog.model.results import INTERRUPTED, WAITING, Result, Run, Snapshot
 from lakelog.model.results.databases import DatabaseReport
-from lakelog.publishing import target
 from lakelog.sources.protocol import ProgressCallback
 
 # Finished runs are recorded, which releases their leases, once this many seconds have passed since the last record.
@@ -68,11 +68,12 @@ def run_all(
     signals: Signals,
     *,
     bookkeeper: Bookkeeper | None = None,
+    resting: Mapping[str, Run] | None = None,
 ) -> RunSummary:
     """Run topics in order, `Engines.parallel` at a time. A failed topic does not stop the others, but a signal does.
 
-    Topics that another run holds come last. This process then holds no other lease, so that two processes cannot wait
-    for each other.
+    A topic follows those that it depends on; see `RunOrder`, also for ``resting``. Topics that another run holds come
+    last. This process then holds no other lease, so that two processes cannot wait for each other.
     """
     if not requests:
         return RunSummary(0, None, [])
@@ -81,13 +82,24 @@ def run_all(
     error = None
     try:
         leases = bookkeeper.acquire(engines, requests)
-        held = [replace(request, lease=leases[request.name]) for request in requests if request.name in leases]
-        for stage in _split_into_stages(engines, held):
-            engines.for_each(stage, lambda own, request: _run_topic(own, request, signals, journal))
-        for request in requests:
+        order = RunOrder(engines, requests, leases, resting or {})
+        stages = order.list_stages()
+        for stage in stages:
+            held = [
+                replace(request, lease=leases[request.name], waiting_for=order.find_wait(request, journal.results))
+                for request in stage
+                if request.name in leases
+            ]
+            engines.for_each(held, lambda own, request: _run_topic(own, request, signals, journal))
+        for request in (request for stage in stages for request in stage):
             if request.name not in leases:
                 journal.flush()
-                _run_topic(engines, request, signals, journal)
+                waiting_for = order.find_wait(request, journal.results)
+                _run_topic(engines, replace(request, waiting_for=waiting_for), signals, journal)
+            elif request.wait_ms and _has_waited(journal, request) and not order.find_wait(request, journal.results):
+                # The wait for the lease of its lookup has succeeded.
+                journal.flush()
+                _run_topic(engines, replace(request, run=uuid.uuid4().hex), signals, journal)
         signals.defer()
     except BaseException as caught:
         signals.defer()
@@ -96,22 +108,9 @@ def run_all(
     return summarize(results) if error is None else RunSummary(error.exit_code, error.to_dict(), results)
 
 
-def _split_into_stages(engines: Engines, requests: Sequence[RunRequest]) -> list[list[RunRequest]]:
-    """Start a new stage at each topic that loads the published table of one before it, which has to finish first."""
-    if not any(source.delta_table for request in requests for source in request.sources):
-        return [list(requests)]
-    stages: list[list[RunRequest]] = [[]]
-    published: list[TableRef | None] = []
-    for request in requests:
-        read = [source.delta_table for source in request.sources if source.delta_table]
-        if any(target.is_same(table, other) for table in read for other in published):
-            stages.append([])
-            published.clear()
-        stages[-1].append(request)
-        # The topic's own run reports why it cannot be opened.
-        with contextlib.suppress(LakelogError):
-            published.append(target.locate(engines.open_topic(request.name).log))
-    return stages
+def _has_waited(journal: _Journal, request: RunRequest) -> bool:
+    report = journal.results.get(request.name)
+    return report is not None and report.outcome == WAITING
 
 
 class _Journal:
@@ -121,7 +120,7 @@ class _Journal:
         self.engines = engines
         self._signals = signals
         self._bookkeeper = bookkeeper
-        self._results: dict[str, Run] = {}
+        self.results: dict[str, Run] = {}
         self._pending: list[Run] = []
         self._flushed = time.monotonic()
         self._lock = threading.RLock()
@@ -130,7 +129,7 @@ class _Journal:
     def add(self, result: Run) -> None:
         with self._lock:
             if not self._is_closed:
-                self._results[result.topic] = result
+                self.results[result.topic] = result
                 self._pending.append(result)
                 if time.monotonic() - self._flushed > RECORD_INTERVAL_SECONDS:
                     self.flush()
@@ -139,7 +138,7 @@ class _Journal:
         with self._lock:
             if self._pending:
                 recorded = self._bookkeeper.record(self.engines, self._pending, self._signals)
-                self._results |= {run.topic: run for run in recorded}
+                self.results |= {run.topic: run for run in recorded}
             self._pending = []
             self._flushed = time.monotonic()
 
@@ -149,12 +148,12 @@ class _Journal:
             lake = self.engines.cheapest
             self._is_closed = True
             if error is not None:
-                missing = [request for request in requests if request.name not in self._results]
+                missing = [request for request in requests if request.name not in self.results]
                 self._pending += [
                     build_unstarted(lake.root, item.name, error, lake.clock(), item.run) for item in missing
                 ]
             self.flush()
-            return [self._results[request.name] for request in requests]
+            return [self.results[request.name] for request in requests]
 
 
 def _run_topic(engines: Engines, request: RunRequest, signals: Signals, journal: _Journal) -> None:

@@ -25,6 +25,7 @@ from lakelog.latest.erasure.erased_keys import LEFT_OUT
 from lakelog.latest.views import find_reader_view
 from lakelog.metadata.progress import COUNTS, read_progress
 from lakelog.metadata.tail import read_log_end
+from lakelog.model.dependencies import advise_on_wait, describe_wait
 from lakelog.model.results import DONE, FAILED, NOTHING, SKIPPED, Cleaned, Merged, Pause, Published, PublishedStatus
 from lakelog.model.results.erasure import OLD_RECORDS
 from lakelog.model.results.runs import Schedule
@@ -82,6 +83,7 @@ class RunContext:
         audited: The version of the latest table that this run audited, or the previous cycle of a continuous run.
         started: The topic on Spark, or None if no step has needed it yet.
         published: The state of the published table, if the run found nothing to publish.
+        waiting_for: The topics for which the sources have to wait, each with the reason.
     """
 
     reader: Topic
@@ -96,6 +98,7 @@ class RunContext:
     merged: Merged | None = None
     started: Topic | None = None
     published: PublishedStatus | None = None
+    waiting_for: Mapping[str, str] = field(default_factory=dict)
 
     def start_spark(self) -> Topic:
         """Return the topic on Spark, and start Spark if this is the first call."""
@@ -128,6 +131,11 @@ def append(work: RunContext, on_progress: ProgressCallback) -> StepResult:
     if not work.sources:
         work.inspect(lambda topic: require_configured(topic, work.lookup))
         return StepResult(SKIPPED, why="the topic has no sources")
+    if work.waiting_for:
+        name = work.reader.name
+        why = describe_wait(work.waiting_for)
+        log_warning("%s: its sources are %s. %s", name, why, advise_on_wait(name, work.waiting_for))
+        return StepResult(SKIPPED, why=why)
     # Take the digest first, so that it cannot cover anything that arrives too late for this run.
     work.schedule["sources"] = digest = _digest_sources(work)
     # Only `append_from` ends the reload of a replaced topic.

@@ -19,6 +19,8 @@ DONE = "done"
 NOTHING = "nothing"
 SKIPPED = "skipped"
 INTERRUPTED = "interrupted"
+# The outcome of a run that has left its sources unread because of ``after``. It is neither a failure nor a success.
+WAITING = "waiting"
 
 
 class TableState(TypedDict, total=False):
@@ -132,7 +134,7 @@ class Run(Result):
     """The report of a run, successful or not. It is printed as JSON and stored in the lake's table of runs.
 
     Attributes:
-        outcome: ``done``, ``failed`` or ``interrupted``; see ``exit_code`` and ``error``.
+        outcome: ``done``, ``waiting``, ``failed`` or ``interrupted``; see ``exit_code`` and ``error``.
         configuration: The SHA-256 digest of the topic's settings, types and sources.
         versions: The versions of lakelog, Spark, Delta and Python.
         before: The table versions and log end offsets before the run; likewise ``after``.
@@ -153,6 +155,7 @@ class Run(Result):
         warnings: The text of each `LakelogWarning` of the steps. Warnings about records are in the step's report.
         pause: The pause because of which the run skipped the topic, or its remaining steps.
         view: The catalog view that readers query, if the topic has no published table.
+        waiting_for: The topics of ``after`` because of which the run left its sources unread, each with the reason.
     """
 
     _SHOWN = ("topic", "outcome", "exit_code", "seconds", "counts", "error", "pause")
@@ -184,10 +187,11 @@ class Run(Result):
     warnings: list[str] = field(default_factory=list)
     pause: Pause | None = None
     view: str | None = None
+    waiting_for: dict[str, str] = field(default_factory=dict)
 
     @property
     def is_idle(self) -> bool:
-        """Whether the run succeeded and no step had anything to do."""
+        """Whether the run did not fail, and no step had anything to do."""
         return self.error is None and all(step.outcome in (NOTHING, SKIPPED) for step in self.steps)
 
     def step(self, name: str) -> Step | None:

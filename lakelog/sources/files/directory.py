@@ -100,6 +100,10 @@ class DirectorySource(DirectorySettings):
             return self
         return WatchedDirectorySource(**{field.name: getattr(self, field.name) for field in fields(self)})
 
+    def pin(self, start_spark: Callable[[], SparkSession]) -> DirectorySource:
+        """Limit the source to the files that it has now."""
+        return replace(self, pinned=frozenset(file.name for file in self.list_files()))
+
     def find_remainder(self, topic: Topic) -> Remainder:
         """List the files that the directory still has."""
         return find_remaining_files(topic, self)

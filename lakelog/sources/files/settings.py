@@ -36,6 +36,7 @@ class DirectorySettings(FolderOptions, Source):
         files: The `FILE_OPTIONS` that are set.
         decode: How to decode files of messages, as in `Topic.append`.
         declared: The ledger keys of all the topic's sources, if this one is from lakelog.toml.
+        pinned: The names of the only files to see. See `Source.pin`.
     """
 
     KIND: ClassVar[str] = "directory"
@@ -52,6 +53,7 @@ class DirectorySettings(FolderOptions, Source):
     mapping: RowMapping = RowMapping()
     declared: tuple[str, ...] = field(default=(), compare=False)
     transform: Transform | None = None
+    pinned: frozenset[str] | None = field(default=None, compare=False, repr=False)
 
     def __post_init__(self) -> None:
         self._reject_with_transform({"decode, because it could lose the deletes of the messages": self.decode})
@@ -112,7 +114,8 @@ class DirectorySettings(FolderOptions, Source):
 
     def list_files(self) -> list[File]:
         """List the directory, including the files that the source does not take."""
-        return list_files(self.directory, recursive=self.recursive, marker=self.done_file if self.sync else "")
+        files = list_files(self.directory, recursive=self.recursive, marker=self.done_file if self.sync else "")
+        return files if self.pinned is None else [file for file in files if file.name in self.pinned]
 
     def takes(self, name: str) -> bool:
         """Return whether a file's relative name matches the pattern."""

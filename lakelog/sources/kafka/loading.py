@@ -116,6 +116,11 @@ def find_position(topic: Topic, source: KafkaSettings) -> KafkaPosition:
         at = kafka.fetch_first_offsets(topic.spark, connection, unknown, ends)
         if not _record_start_offsets(topic, source, at, epoch):
             return find_position(topic, source)
+    if source.pinned is not None:
+        consumed = {**at, **starts}
+        limits = {index: max(source.pinned.ends.get(index, 0), consumed.get(index, 0)) for index in ends}
+        ends = {index: min(end, limits[index]) for index, end in ends.items()}
+        fetched_ms = source.pinned.fetched_ms
     return KafkaPosition(
         connection,
         decoding,

@@ -4,12 +4,19 @@ from __future__ import annotations
 
 from collections.abc import Mapping
 from dataclasses import dataclass, field
-from typing import ClassVar
+from typing import ClassVar, NamedTuple
 
 from lakelog.model.mapping import RowMapping
 from lakelog.model.toml_tables import NonEmpty, SettingType
 from lakelog.model.transform import TRANSFORM_SETTINGS, Transform
 from lakelog.sources.protocol import Source
+
+
+class PinnedEnds(NamedTuple):
+    """The end offsets beyond which a source does not read, and when they were fetched. See `Source.pin`."""
+
+    ends: Mapping[int, int]
+    fetched_ms: int
 
 
 @dataclass(frozen=True)
@@ -57,6 +64,7 @@ class KafkaSettings(Source):
     missing_keys: str = "report"
     resync: bool = False
     transform: Transform | None = None
+    pinned: PinnedEnds | None = field(default=None, compare=False, repr=False)
 
     def __post_init__(self) -> None:
         if self.transform is None:

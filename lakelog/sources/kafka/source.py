@@ -17,7 +17,7 @@ from lakelog.model.results import Taken
 from lakelog.model.toml_tables import flatten_table
 from lakelog.model.topic_log import TopicLog
 from lakelog.sources.kafka.offsets import LastMessages
-from lakelog.sources.kafka.settings import KafkaSettings
+from lakelog.sources.kafka.settings import KafkaSettings, PinnedEnds
 from lakelog.sources.kafka.watch import Spans, count_unread, find_client, read_position
 from lakelog.sources.protocol import Backlog, ProgressCallback, build_result, ignore_progress
 from lakelog.sources.remainder import Remainder
@@ -69,6 +69,16 @@ class KafkaSource(KafkaSettings):
     def watch(self, *, is_continuous: bool = False) -> KafkaSource:
         """Return a source that asks the broker for its end offsets from this process."""
         return WatchedKafkaSource.of(self)
+
+    def pin(self, start_spark: Callable[[], SparkSession]) -> KafkaSource:
+        """Limit the source to the messages that Kafka has now."""
+        from lakelog.sources.kafka import compaction, reader
+
+        fetched_ms = compaction.read_clock()
+        ends = self.fetch_end_offsets() or reader.fetch_end_offsets(
+            start_spark(), reader.Connection.of(self, str(self))
+        )
+        return dataclasses.replace(self, pinned=PinnedEnds(ends, fetched_ms))
 
     def open_replay(self, topic: Topic) -> Replay | None:
         """Return the unread messages. An adopted topic cannot be a mirror, which `append` reports."""
@@ -129,7 +139,14 @@ class WatchedKafkaSource(KafkaSource):
     def read_digest(self, spark: SparkSession | None) -> str | None:
         """Return the end offsets as text."""
         ends = self.fetch_end_offsets()
-        return None if ends is None else json.dumps(sorted(ends.items()))
+        if ends is None or (self.pinned is not None and self.pinned.ends != ends):
+            return None
+        return json.dumps(sorted(ends.items()))
+
+    def pin(self, start_spark: Callable[[], SparkSession]) -> KafkaSource:
+        """Limit the source to the messages that Kafka has now."""
+        self._require_broker()
+        return super().pin(start_spark)
 
     def check(self, topic: Topic) -> None:
         """Check the broker and the read position."""

@@ -111,10 +111,14 @@ def find_position(topic: Topic, source: TableSettings) -> TablePosition:
         return replace(position, versions=[before], commits=commits)
     if consumed is None:
         (commit,) = map(Commit, tables.read_history(topic.spark, source.ref, 1))
+        if source.pinned is not None and source.pinned < commit.version:
+            commit = read_later_commits(topic, source, source.pinned - 1, detail["location"])[source.pinned]
         if earlier is not None and earlier.source not in (None, *source.declared):
             position = replace(position, former_version=get_version(earlier.entry))
         return replace(position, versions=[commit.version], commits={commit.version: commit})
     commits = read_later_commits(topic, source, consumed, detail["location"])
+    if source.pinned is not None:
+        commits = {version: commit for version, commit in commits.items() if version <= source.pinned}
     versions = select_pending(topic, source, last, commits.values())
     rewrites = {
         version: describe_commit(commits[version].row)

@@ -28,6 +28,7 @@ class TableSettings(Source):
         declared: The ledger keys of all the topic's sources, if this one is from lakelog.toml.
         removed_rows: Whether a key is deleted when its last row leaves the table. None deletes it too, but warns or
             stops if the table looks like events. With a transform, only a stated value deletes keys.
+        pinned: The last version to read. See `Source.pin`.
     """
 
     KIND: ClassVar[str] = "table"
@@ -46,6 +47,7 @@ class TableSettings(Source):
     declared: tuple[str, ...] = field(default=(), compare=False)
     removed_rows: str | None = None
     transform: Transform | None = None
+    pinned: int | None = field(default=None, compare=False, repr=False)
 
     def __post_init__(self) -> None:
         self._reject_with_transform({})

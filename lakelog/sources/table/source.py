@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Collection, Mapping, Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from typing import TYPE_CHECKING, Any
 
 from lakelog.errors import InvalidConfig
@@ -99,6 +99,12 @@ class TableSource(TableSettings):
         pending = len(select_pending(topic, self, last, later))
         return Backlog(pending, None, report_versions(topic.name, self, [], get_version(last)))
 
+    def pin(self, start_spark: Callable[[], SparkSession]) -> TableSource:
+        """Limit the source to the versions that the table has now."""
+        table = self._open_locally(None)
+        version = tables.read_latest_version(start_spark(), self.ref) if table is None else table.version
+        return replace(self, pinned=version)
+
     def find_remainder(self, topic: Topic) -> Remainder:
         """Find what a first load would read."""
         from lakelog.sources.table.remainder import find_table_remainder
@@ -114,11 +120,11 @@ class TableSource(TableSettings):
     def read_digest(self, spark: SparkSession | None) -> str | None:
         """Return the id and version of a local table, or the newest commit of another if there is a session."""
         if (table := self._open_locally(spark)) is not None:
-            return f"{table.id} {table.version}"
+            return f"{table.id} {table.version}" if self.pinned in (None, table.version) else None
         if spark is None:
             return None
         (newest,) = tables.read_history(spark, self.ref, 1)
-        return f"{newest['version']} {newest['timestamp']}"
+        return f"{newest['version']} {newest['timestamp']}" if self.pinned in (None, newest["version"]) else None
 
     def _open_locally(self, spark: SparkSession | None) -> Table | None:
         path = self.ref.path
