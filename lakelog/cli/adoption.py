@@ -3,8 +3,9 @@
 from __future__ import annotations
 
 import functools
+from collections.abc import Mapping, Sequence
 from dataclasses import replace
-from typing import Annotated
+from typing import TYPE_CHECKING, Annotated, Any
 
 import typer
 
@@ -16,11 +17,15 @@ from lakelog.cli.console.progress import show_progress
 from lakelog.cli.topics import DeletionVectors, Settings
 from lakelog.errors import NOTHING_WRITTEN, InvalidRequest
 from lakelog.model.config import ALL_VECTORS, parse
-from lakelog.model.hints import name_option
+from lakelog.model.hints import name_option, spell_option
 from lakelog.model.names import check_topic_name
 from lakelog.model.results import Adopted
 from lakelog.model.results.previews import describe_clauses
 from lakelog.model.text import format_count
+from lakelog.model.toml_text import format_key, format_value
+
+if TYPE_CHECKING:
+    from lakelog.setup.draft import ConfigDraft
 
 commands = typer.Typer()
 
@@ -39,8 +44,8 @@ def adopt(
         str | None,
         typer.Option(metavar="NAMES", help="The columns whose highest values win. Without any, the last record wins."),
     ] = None,
-    location: Annotated[
-        str | None,
+    locations: Annotated[
+        list[str] | None,
         typer.Option(
             "--from", metavar="SOURCE", help="What the old job reads: a Delta table, a directory or kafka://."
         ),
@@ -109,7 +114,7 @@ def adopt(
     from lakelog.adoption.adoption import Adoption, AdoptionOptions
     from lakelog.setup import keywords
     from lakelog.setup.draft import ConfigDraft
-    from lakelog.setup.init import Choices
+    from lakelog.setup.init import NONE, Choices
     from lakelog.setup.topic_setup import SetupRequest
     from lakelog.sources.locations import describe_source
 
@@ -117,9 +122,9 @@ def adopt(
     settings = {**(ALL_VECTORS if deletion_vectors else {}), **parse_settings(setting)}
     offsets = [f"starting_offsets.{item.strip()}" for item in starting_offsets.split(",")] if starting_offsets else []
     options = setup.parse_source_options(flags, inputs, *offsets, starting_version=starting_version)
-    if location is None:
+    if not locations:
         choices = {"trial": trial or None, "correct": correct, "replace": start_over or None}
-        _require_unused(ignore_columns=ignore_columns, accept_differences=accept_differences or None)
+        _require_unused(after=flags.after, ignore_columns=ignore_columns, accept_differences=accept_differences or None)
         _require_unused(**choices, delete_when=delete_when, sync=flags.sync, types=flags.types, **options)
         config = parse(settings)
         lake = call.lake(creating=True, files=[table])
@@ -139,6 +144,11 @@ def adopt(
 
     draft = ConfigDraft(root=call.root, config=call.config)
     folder = draft.file.parent.resolve()
+    *others, location = dict.fromkeys(locations)
+    if others:
+        given = {**options, "delete_when": None if delete_when == NONE else delete_when, "sync": flags.sync}
+        given = {name: value for name, value in given.items() if value is not None}
+        raise _build_sources_error(topic, [describe_source(other, given, folder) for other in others], location, draft)
     request = SetupRequest(
         topic=topic,
         source_table=describe_source(location, options, folder),
@@ -151,6 +161,7 @@ def adopt(
         deletion_vectors=False,
         settings=keywords.parse_topic_settings(settings, folder),
         in_catalog="/" not in str(draft.settings.root),
+        after=flags.after,
     )
     wanted = AdoptionOptions(
         table,
@@ -168,6 +179,19 @@ def adopt(
         setup.print_section(draft, topic, dry_run=dry_run)
     configuration = {"root": draft.settings.root, "topics": {topic: plan.section}}
     call.print_result(replace(plan.course.result, configuration=configuration), print_adopted)
+
+
+def _build_sources_error(
+    topic: str, others: Sequence[Mapping[str, Any]], last: str, draft: ConfigDraft
+) -> InvalidRequest:
+    """Explain how to adopt with several sources. One that is added afterwards would start from its beginning."""
+    return InvalidRequest(
+        "--from is given more than once, but the options of the command describe one source.",
+        effect=NOTHING_WRITTEN,
+        fix=f"First declare the others in {draft.file}, under [topics.{format_key(topic)}], each with its own options:"
+        f" `sources = {format_value(others)}`. Then repeat the command with only {spell_option('from', last)}. It"
+        " finds the old job's position in all of them.",
+    )
 
 
 def _require_unused(**options: object) -> None:
