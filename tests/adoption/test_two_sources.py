@@ -23,7 +23,7 @@ def test_advice_for_two_sources_works_with_null_in_a_part_of_the_key(spark, cli,
     rows = "(1, NULL, 10, 1), (1, 7, 11, 1), (2, NULL, 20, 1), (3, NULL, 30, 1), (NULL, 4, 40, 1)"
     bad = "(2, NULL, 0, 0), (NULL, NULL, 0, 0)"
     spark.sql(f"CREATE TABLE {table} USING delta AS FROM VALUES {rows}, {bad} AS t(sku, bin, qty, rev)")
-    rejected = run(cli, "adopt stock ./stock --key-columns sku,bin --dry-run", 2).err
+    rejected = run(cli, "adopt stock ./stock --key-columns sku,bin --root ./lake --dry-run", 2).err
     assert '{"sku":2,"bin":null} in 2 rows, and 1 row with NULL in every column of the key' in rejected
     spark.sql(f"DELETE FROM {table} WHERE rev = 0")
 
@@ -34,7 +34,7 @@ def test_advice_for_two_sources_works_with_null_in_a_part_of_the_key(spark, cli,
     # The old job applies the first file. The second is pending at the switch.
     deliver("north/2.csv", "1,,15,2,U", "5,,50,2,I")
     spark.sql(f"""
-        MERGE INTO {table} t USING VALUES (1, int(NULL), 15, 2), (5, NULL, 50, 2) AS s(sku, bin, qty, rev)
+        MERGE INTO {table} t USING (FROM VALUES (1, int(NULL), 15, 2), (5, NULL, 50, 2) AS v(sku, bin, qty, rev)) s
         ON t.sku <=> s.sku AND t.bin <=> s.bin WHEN MATCHED THEN UPDATE SET * WHEN NOT MATCHED THEN INSERT *""")
     deliver("south/2.csv", "2,,,2,D", ",4,44,2,U")
     switched = run(cli, f"{ADOPT} --from south").out

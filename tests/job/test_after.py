@@ -12,13 +12,14 @@ from lakelog.job import entry
 from lakelog.job.config.settings import load, parse_mapping
 from lakelog.job.leases import lease
 from lakelog.job.leases.holder import LeaseHolder
-from lakelog.job.running import steps
+from lakelog.job.running import ordering, steps
 from lakelog.job.running.databases import apply_settings
 from lakelog.job.running.ordering import judge_lease
 from lakelog.job.running.preparation import RunOptions
 from lakelog.job.running.start import start_run
 from lakelog.job.running.steps import StepResult
 from lakelog.metadata.pause import format_pause
+from lakelog.model.names import TableRef
 from lakelog.model.topic_properties import PAUSED
 from tests.job.idle_lakes import PRICES, WEBHOOK, configure, count_commits, unpack
 from tests.job.test_continuous import Loop
@@ -105,6 +106,35 @@ def test_lookup_has_ended_before_its_dependent_starts(read, cli, monkeypatch, pa
         ("shop", "done"),
         ("prices", "done"),
     ]
+
+
+def test_chained_topic_follows_its_source_and_does_not_wait_for_it(read, cli, monkeypatch):
+    def append(work, progress):
+        read.append((work.reader.name, [source.pinned for source in work.sources]))
+        if work.reader.name == "prices":
+            raise InvalidConfig("prices fails.")
+        return StepResult("skipped")
+
+    # The stored lake has no published table. Any Delta table stands in for it.
+    tables = {"prices": [(None, TableRef(path=str(Path("raw").absolute())))]}
+    monkeypatch.setattr(ordering, "list_published", lambda log: tables.get(log.name, []))
+    monkeypatch.setitem(steps.STEPS, "append", append)
+    chained = '[topics.shop]\nsources = [{table = "./raw"}]\n'
+    configure(Path(), f'[topics.orders]\nafter = ["shop"]\nsources = ["./sales"]\n{chained}{PRICES}')
+    summary = run_json(cli, "run --all --parallel 3", 2)
+    assert read == [("prices", [None]), ("shop", [None]), ("orders", [frozenset()])]
+    assert [report["waiting_for"] for report in summary["runs"]] == [FAILED, {}, {}]
+
+
+def test_file_that_arrives_after_the_lookup_has_started_is_left_to_the_next_run(read, cli, monkeypatch):
+    def deliver(work, progress):
+        Path("sales/1.csv").write_text("id\n1\n")
+        return StepResult("nothing")
+
+    monkeypatch.setitem(steps.STEPS, "merge", deliver)
+    report = find_report(run_json(cli, "run --all"))
+    assert (report["outcome"], report["steps"][0]["why"]) == ("done", "nothing new")
+    assert [entry["count"] for entry in read_status(cli)["freshness"]["backlog"]] == [1]
 
 
 def test_wait_for_a_failed_lookup_is_no_success(read, cli):

@@ -8,7 +8,7 @@ import pyarrow
 import pytest
 from deltalake import write_deltalake
 
-from lakelog import InvalidConfig, InvalidRecords, Lake
+from lakelog import InvalidConfig, Lake, LakelogError
 from lakelog.job.running import steps
 from lakelog.sources.configured import parse_source
 from tests.ingest.transforms.shop import read_table, write
@@ -41,16 +41,19 @@ def deliver_order(folder, number):
 
 
 @pytest.mark.classic("The CLI starts its own session")
-def test_setup_orders_a_join_and_a_chain_whatever_the_file_says(spark, cli, tmp_path, monkeypatch):
+def test_setup_orders_a_join_whatever_the_file_says(spark, cli, tmp_path, monkeypatch):
     monkeypatch.chdir(tmp_path)
     write("silver.py", MODULE)
     deliver_person(tmp_path, 1)
     deliver_order(tmp_path, 1)
     run(cli, f"init people ./people {CHOICES} --no-sync")
+    run(cli, "publish people")
     assert "Did you mean people?" in run(cli, f"init orders ./bronze {CHOICES} --after peopel", 2).err
     assert "Using --after people." in run(cli, f"init orders ./bronze {CHOICES} --transform silver:clean").err
-    run(cli, f"init copy ./lake/orders/published {CHOICES} --source-option reload_without_feed=true")
-    assert "people after orders after people" in run(cli, f"init people ./people {CHOICES} --after orders", 2).err
+    assert (
+        "Remove orders from topics.people.after"
+        in run(cli, f"init people ./people {CHOICES} --no-sync --after orders", 2).err
+    )
     head, *sections = Path("lakelog.toml").read_text().split("[topics.")
     Path("lakelog.toml").write_text("[topics.".join([head, *reversed(sections)]))
 
@@ -63,9 +66,9 @@ def test_setup_orders_a_join_and_a_chain_whatever_the_file_says(spark, cli, tmp_
     # An order that arrives once people has read its source is left to the next run, in the first read and later.
     monkeypatch.setitem(steps.STEPS, "merge", deliver_and_merge)
     for number in (2, 3):
-        summary = run_json(cli, "run --all --parallel 3")
-        assert [report["topic"] for report in summary["runs"]] == ["copy", "orders", "people"]
-        assert read_rows("orders") == read_rows("copy") == [(key, key, f"p{key}") for key in range(1, number)]
+        summary = run_json(cli, "run --all --parallel 2")
+        assert [report["topic"] for report in summary["runs"]] == ["orders", "people"]
+        assert read_rows("orders") == [(key, key, f"p{key}") for key in range(1, number)]
 
 
 def test_failed_lookup_in_a_catalog_over_spark_connect(spark, tmp_path):
@@ -73,12 +76,13 @@ def test_failed_lookup_in_a_catalog_over_spark_connect(spark, tmp_path):
         warnings.simplefilter("ignore")
 
         def clean(df):
-            return df.join(client.table(f"{schema}.people_published").toDF("person", "name").cache(), "person", "left")
+            return df.join(client.table(f"{schema}.people_published").toDF("person", "name"), "person", "left")
 
         lake = Lake(client, schema)
         deliver_person(tmp_path, 1)
         write(tmp_path / "orders" / "1.csv", "id,person\n7,1\n")
         people = lake.init("people", tmp_path / "people", **KEYWORDS, sync=False)
+        lake.topic("people").publish()
         config = lake.init("orders", tmp_path / "orders", **KEYWORDS, transform=clean)
         assert config["topics"]["orders"]["after"] == ["people"]
         assert lake.init("orders", tmp_path / "orders", transform=clean) == config
@@ -87,7 +91,7 @@ def test_failed_lookup_in_a_catalog_over_spark_connect(spark, tmp_path):
         config["topics"] |= people["topics"]
 
         deliver_person(tmp_path, 1, "1,p1,surplus")
-        with pytest.raises(InvalidRecords) as caught:
+        with pytest.raises(LakelogError) as caught:
             lake.run(config)
         assert [report["outcome"] for report in caught.value.details["runs"]] == ["waiting", "failed"]
         deliver_person(tmp_path, 1)

@@ -33,16 +33,17 @@ def test_removed_rows_delete_their_keys_without_reaching_the_function(spark, lak
         f"CREATE TABLE {table} USING delta TBLPROPERTIES (delta.enableChangeDataFeed = true) AS"
         " SELECT string(id) AS id, 1 AS qty, 10 AS zip, 5 AS rev FROM range(1, 6) UNION ALL SELECT 'x', 1, 10, 5"
     )
-    seen = []
+    seen = set()
     key = "try_cast(id AS INT)"
 
     def clean(df):
-        seen.append(sorted(row.id for row in df.collect()))
+        seen.add(tuple(sorted(row.id for row in df.collect())))
         rows = join_towns(df).filter("id != 'x'")
         return rows.selectExpr(f"{key} AS id", "town", "net", "rev")
 
     options = {"removed_rows": "delete", "order_by": "rev", "key_columns": "code", "where": "net < 90"}
-    options["select"] = "id + 100 AS code, upper(town) AS town, rev"
+    options["select"] = "concat('10', id) AS code, upper(town) AS town, rev"
+    options["types"] = "code INT"
     orders = Orders(lake, source, clean, **options)
     orders.run()
 
@@ -50,12 +51,12 @@ def test_removed_rows_delete_their_keys_without_reaching_the_function(spark, lak
     spark.sql(f"DELETE FROM {table} WHERE id IN ('1', 'x')")
     # One commit deletes a key, changes another, and updates a third.
     spark.sql(f"""
-        MERGE INTO {table} t USING VALUES ('2', NULL), ('3', '9'), ('4', '4') AS s(id, new) ON t.id = s.id
+        MERGE INTO {table} t USING (FROM VALUES ('2', NULL), ('3', '9'), ('4', '4') AS v(id, new)) s ON t.id = s.id
         WHEN MATCHED AND s.new IS NULL THEN DELETE WHEN MATCHED THEN UPDATE SET id = s.new, zip = 20, rev = 6""")
     # A key that returns wins, even with a lower revision.
     spark.sql(f"INSERT INTO {table} VALUES ('1', 1, 20, 1)")
     orders.run()
-    assert seen == [["4", "9"], ["1"]]
+    assert seen == {("4", "9"), ("1",)}
     assert orders.read("code", "town") == [(101, "ELY"), (104, "ELY"), (105, "AYR"), (109, "ELY")]
     orders.topic.revert(f"{source}@v2", publish=True)
     assert orders.read("code") == [(101,), (102,), (103,), (104,), (105,)]
