@@ -114,7 +114,9 @@ class Lake(BaseLake):
                 ``file_order`` and ``parts_by_date`` for a directory, ``delimiter``, ``date_format`` and ``record_path``
                 for its files, ``removed_rows`` for a Delta table, ``options`` and ``mirror`` for Kafka, and ``select``
                 and ``name`` for all. ``transform`` is a function that takes and returns a DataFrame, or its name as
-                ``"module:function"``. The key, the types and the conditions apply to its result.
+                ``"module:function"``. The key, the types and the conditions apply to its result. It gets
+                ``transform_args`` as keyword arguments, and ``delivery`` (a `Delivery`) and ``spark`` if it requires
+                them.
 
         Returns:
             A mapping in the shape of lakelog.toml, for `run` and `apply`. The topic is under ``["topics"][topic]``.

@@ -11,7 +11,7 @@ from typing import TYPE_CHECKING
 from lakelog.errors import LakelogError
 from lakelog.ingest.columns import clean_name, fold_name
 from lakelog.ingest.inputs.drift import fill_untyped
-from lakelog.ingest.inputs.tabular import flatten_types
+from lakelog.ingest.inputs.tabular import flatten_type, flatten_types
 from lakelog.model.hints import spell_command
 from lakelog.model.names import quote_identifier
 from lakelog.model.records import FLAT_FIELDS, format_ddl, make_nullable
@@ -46,17 +46,21 @@ def report_transform(topic: Topic, transform: Transform, appended: Appended, ret
     with contextlib.suppress(LakelogError):
         retry_on_conflict(topic.bronze, lambda: table_properties.change(topic.spark, topic.bronze, changes))
         topic.refresh()
-    return replace(result, warnings={**result.warnings, _describe_ignored(topic.name, transform, new): 0})
+    return replace(result, warnings={**result.warnings, _describe_ignored(topic, transform, new): 0})
 
 
-def _describe_ignored(topic: str, transform: Transform, columns: Mapping[str, DataType]) -> str:
-    declared = ", ".join(
+def _declare(columns: Mapping[str, DataType]) -> str:
+    return ", ".join(
         f"{quote_identifier(clean_name(name))} {format_ddl(make_nullable(fill_untyped(data_type)))}"
         for name, data_type in columns.items()
     )
+
+
+def _describe_ignored(topic: Topic, transform: Transform, columns: Mapping[str, DataType]) -> str:
+    value = _declare({**flatten_type("value", topic.types.value), **columns})
     fix = choose_source_hint(
-        f'add "{declared}" to the topic\'s value in the configuration, and pass that to lake.apply()',
-        f'add "{declared}" to the value of {topic} in lakelog.toml, and run `{spell_command("apply")}`',
+        f"call lake.topic({topic.name!r}).configure(value={value!r})",
+        f'add "{_declare(columns)}" to the value of {topic.name} in lakelog.toml, and run `{spell_command("apply")}`',
     )
     return (
         f"The transform {transform} now returns {', '.join(columns)}, which the adopted table lacks and ignores"

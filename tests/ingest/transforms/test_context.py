@@ -144,8 +144,7 @@ def test_trial_of_a_compacted_table_over_spark_connect(spark, tmp_path, monkeypa
         batch = run()
         assert (batch["rows_in"], batch["rows_out"], batch["warnings"]) == (2, 1, {})
 
-        config["topics"]["orders"]["value"] += ", " + re.findall('add "(.*)" to', warning)[0]
-        lake.apply(config)
+        eval(re.findall(r"call (lake\..*\))\. This", warning)[0], {"lake": lake})
         insert("(0, 2, 6)")
         run()
         assert read_table(client, f"{schema}.orders_published", "id", "origin", "label", "price") == [
