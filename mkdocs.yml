@@ -38,6 +38,7 @@ nav:
       - guides/transforms.md
       - guides/partial-updates.md
       - guides/full-dumps.md
+      - guides/soft-deletes.md
       - guides/data-quality.md
       - guides/conditional-writes.md
       - guides/small-appends.md

@@ -12,6 +12,7 @@ from typing import TYPE_CHECKING, Any
 from lakelog.adoption import switch
 from lakelog.adoption.disagreement import UNCHANGED
 from lakelog.adoption.findings import Findings, collect_findings
+from lakelog.adoption.flagged_rows import propose_flag
 from lakelog.adoption.left_out import LeftOut
 from lakelog.api.operations import adoption
 from lakelog.api.operations.topics.starting_over import delete_for_adoption
@@ -21,7 +22,7 @@ from lakelog.ingest.columns import fold_name
 from lakelog.ingest.inputs.tabular import flatten_type
 from lakelog.job.config.settings import Settings
 from lakelog.metadata.adoption import Takeover
-from lakelog.model import config, topic_defaults
+from lakelog.model import config, soft_deletes, topic_defaults
 from lakelog.model.column_settings import CARRYING_SETTINGS
 from lakelog.model.hints import command_hint, configure_hint, name_invocation, name_option, replace_hint, spell_option
 from lakelog.model.names import TableRef
@@ -30,6 +31,7 @@ from lakelog.model.records import UNUSED_FIELD, format_ddl
 from lakelog.model.results import Adopted
 from lakelog.model.results.databases import ComparedWithTable
 from lakelog.model.results.result import format_warnings
+from lakelog.model.soft_deletes import Flag
 from lakelog.model.text import format_count
 from lakelog.model.toml_tables import flatten_table
 from lakelog.model.topic_properties import ADOPTED_TABLE, UNSTORED_COLUMNS
@@ -46,6 +48,7 @@ from lakelog.sources.adoption import take_over
 from lakelog.sources.adoption.code_changes import describe_code
 from lakelog.sources.append import append_from
 from lakelog.sources.explanations import explain_differences
+from lakelog.sources.merge_history.review import read_job_history
 from lakelog.sources.volatile import find_scope
 from lakelog.storage import frames, table_properties, tables
 
@@ -97,6 +100,11 @@ class Adoption(Course):
         self.is_repeated = self._has_adopted() and not request.start_over
         self._require_allowed()
         self._existing = self._examine()
+        self._history = read_job_history(lake.spark, self._table)
+        if not self.is_repeated and soft_deletes.SETTING not in self._collect_settings():
+            self._request = propose_flag(self._history, request, self.dialog)
+            self._existing = self._existing if self._flag is None else self._examine()
+        self._settle_flag()
         section = self._recall(self._topic) if self._topic and self.is_repeated else self._derive_section()
         self._left_out = LeftOut(self._existing, self._options.ignore_columns)
         self.properties = {**self.store.remember(request, section, None), ADOPTED_TABLE: str(self._table)}
@@ -139,10 +147,33 @@ class Adoption(Course):
         return self._topic is not None and target.is_same(self._table, target.locate(self._topic.log))
 
     def _examine(self, order: Sequence[str] = (), source_types: Mapping[str, str] | None = None) -> ExistingTable:
-        stored = self._topic._context.settings if self._topic and self.is_repeated else {}
-        time_column = {**self.store.read_defaults(), **stored, **self._request.settings}.get(target.TIME_SETTING, "")
+        time_column = self._collect_settings().get(target.TIME_SETTING, "")
         keys = split_names(self._request.choices.key_columns)
-        return examine(self._lake.spark, self._table, keys, order, time_column, source_types)
+        return examine(self._lake.spark, self._table, keys, order, time_column, source_types, flag=self._flag)
+
+    def _collect_settings(self) -> dict[str, Any]:
+        """Return the defaults, overridden by the topic's settings, the declared ones, and those that are given now."""
+        stored = self._topic._context.settings if self._topic and self.is_repeated else {}
+        declared = dict(flatten_table(self.store.existing.get("settings", {})))
+        return {**self.store.read_defaults(), **stored, **declared, **self._request.settings}
+
+    @property
+    def _flag(self) -> Flag | None:
+        return Flag.parse(self._collect_settings().get(soft_deletes.SETTING, ""))
+
+    def _settle_flag(self) -> None:
+        """Give the flag of deleted rows the type that it has in the table. A topic cannot get it after its rows."""
+        request = self._request
+        text = "" if self._flag is None else self._existing.format_flag(self._flag)
+        if self._topic is not None and self.is_repeated and text != self._topic.config.text(soft_deletes.SETTING):
+            raise InvalidRequest(
+                f"{request.topic} has adopted the table with another choice of {name_option('soft_delete')}.",
+                effect=NOTHING_WRITTEN,
+                fix=f"Leave the option out. Or {replace_hint()}, to start again from the table as it is now.",
+                name="TOPIC_ALREADY_EXISTS",
+            )
+        if text:
+            self._request = replace(request, settings={**request.settings, soft_deletes.SETTING: text})
 
     def _sample(self, request: SetupRequest) -> Section:
         return self.derive(replace(request, adopted=self._existing))
@@ -166,6 +197,14 @@ class Adoption(Course):
             self._unstored = [name for name in source_types if fold_name(name) not in kept]
         if others and settings["unknown.columns"] == "ignore":
             self._notes.append(f"The table lacks the source's {', '.join(others)}, which the topic leaves out.")
+        (source,) = derived["sources"]
+        has_flag = existing.flag is not None and fold_name(existing.flag.name) in map(fold_name, source_types)
+        if existing.flag and has_flag and not (source.get("sync") or source.get("delete_when")):
+            condition = existing.flag.build_is_set_sql(existing.flag.name).strip("()")
+            self._notes.append(
+                f"The source has a column {existing.flag.name}, but only a delete flags a row. If that column marks the"
+                f" source's deletes, add {spell_option('delete_when', condition)}."
+            )
         section = {
             "key": existing.format_type(existing.keys),
             "value": existing.format_value_type(),
@@ -275,6 +314,8 @@ class Adoption(Course):
             order=stored.rule.columns if stored else self._existing.order_by,
             listed={name: [*names, *(stored.config.names(name) if stored else ())] for name, names in listed.items()},
             ignored=self._left_out.columns.reasons,
+            history=self._history,
+            flag=self._flag.name if self._flag else None,
         )
 
     def _adopt(self, settings: Settings) -> Adopted:

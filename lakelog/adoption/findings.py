@@ -14,7 +14,7 @@ from lakelog.publishing.adoption import ExistingTable
 from lakelog.publishing.conversion import to_topic_name
 from lakelog.setup.preview import preview_transform
 from lakelog.setup.topic_setup import SetupRequest
-from lakelog.sources.merge_history.review import collect_rules, review_clauses, warn_of_clauses
+from lakelog.sources.merge_history.review import JobHistory, collect_rules, review_history, warn_of_clauses
 from lakelog.sources.protocol import Source
 from lakelog.sources.sampled_input import has_tombstone_column
 
@@ -43,12 +43,15 @@ def collect_findings(
     order: Sequence[str],
     listed: Mapping[str, Sequence[str]],
     ignored: Collection[str],
+    history: JobHistory,
+    flag: str | None,
 ) -> Findings:
-    """Read the table's history, and in a dry run try the transform. Writes nothing.
+    """Review the table's history, and in a dry run try the transform. Writes nothing.
 
     Args:
         listed: The columns in each of the topic's `CARRYING_SETTINGS`.
         ignored: The columns that no comparison covers.
+        flag: The column that flags deleted rows, if any.
     """
     keys = list(map(to_topic_name, existing.keys))
     fixed = set(map(fold_name, [*listed[INSERT_ONLY_COLUMNS], *listed[KEPT_COLUMNS], *order]))
@@ -59,6 +62,7 @@ def collect_findings(
         order=order,
         only_inserts=only_inserts,
         has_tombstone_column=lambda: has_tombstone_column(spark, request.topic, sources, existing.parse_types()),
+        flag=flag,
     )
     preview = None
     if request.dry_run:
@@ -67,4 +71,4 @@ def collect_findings(
         preview = preview_transform(
             source, request.topic, lambda: spark, keys=keys, adopted=existing, order=order, ignored=left_out
         )
-    return Findings(review_clauses(spark, existing.table, rules), preview)
+    return Findings(review_history(*history, rules), preview)

@@ -6,6 +6,7 @@ from collections.abc import Collection
 from typing import TYPE_CHECKING, Any, NamedTuple
 
 from lakelog.errors import Refused
+from lakelog.latest import soft_deletes
 from lakelog.latest.fresh import build_records_sql, plan_pinned_query
 from lakelog.model.column_settings import select_columns
 from lakelog.model.config import INSERT_ONLY_COLUMNS
@@ -48,7 +49,7 @@ def reconcile(
 
     Args:
         current: The latest record of each key, including tombstones.
-        table: The table's rows as ``key`` and ``value``. The value lacks the columns that the topic does not publish.
+        table: The table's live rows as ``key`` and ``value``. The value lacks the unpublished columns.
         differences: The rows of `Differences`. With ``is_kept``, a key's row or absence stays as the table has it.
         log_version: The version of the log that was compared.
         own_columns: The value columns in which the table is right, unless a record has set another value than the
@@ -61,7 +62,13 @@ def reconcile(
     value_type: Any = log.types.value
     stored: Any = table.schema["value"].dataType
     ours = current.selectExpr(
-        "key", "value AS ours", "version", "`timestamp`", "headers", "NOT tombstone AND control IS NULL AS is_live"
+        "key",
+        "value AS ours",
+        "version",
+        "`timestamp`",
+        "headers",
+        "NOT tombstone AND control IS NULL AS is_live",
+        f"{soft_deletes.build_is_soft_sql()} AS is_soft",
     )
     theirs = table.select("key", widen_column(table["value"], stored, value_type).alias("theirs"))
     places = differences.select("key", "is_kept", "shown.partition", "shown.offset")
@@ -91,11 +98,23 @@ def reconcile(
         return F.when(takes_theirs, F.col("theirs")[name]).otherwise(F.col("ours")[name]).alias(name)
 
     has_own_values = F.expr(" OR ".join(map(has_own_value, own_columns)) or "false")
-    rows = rows.filter(F.col("is_kept") | (F.col("is_live") & is_stored & has_own_values))
+    rows = rows.filter(F.col("is_kept") | (F.expr("is_live OR is_soft") & is_stored & has_own_values))
+    # A row that the switch flags gets the table's own columns too.
+    is_flagged = F.expr("is_soft IS TRUE AND is_kept IS NOT TRUE")
+    rows = rows.withColumn(
+        "headers", F.when(is_flagged, F.col("headers")).otherwise(soft_deletes.remove_marks(F.col("headers")))
+    )
     rows = rows.withColumn("value", F.struct(*map(choose_field, value_type.names)))
     is_older = F.col("version").isNotNull() & F.coalesce(log.rule.version() < F.col("version"), F.lit(True))
     rows = frames.checkpoint_lazily(
-        rows.select("key", "value", "timestamp", "headers", (~is_stored).alias("tombstone"), is_older.alias("is_older"))
+        rows.select(
+            "key",
+            "value",
+            "timestamp",
+            "headers",
+            (~is_stored | is_flagged).alias("tombstone"),
+            is_older.alias("is_older"),
+        )
     )
     keys, older = rows.selectExpr("count(*)", "count_if(is_older)").collect()[0]
     if older and not log.rule.barriers:

@@ -15,16 +15,19 @@ from typing import TYPE_CHECKING, Any, NamedTuple
 
 from lakelog.adoption.disagreement import UNCHANGED, build_error, describe_acceptance
 from lakelog.adoption.first_publish import publish_over, require_unchanged
+from lakelog.adoption.flagged_rows import restate_flagged
 from lakelog.adoption.reconciliation import reconcile
 from lakelog.api.operations import merge
 from lakelog.api.operations.appending.append import append_prepared, read_current_rows
-from lakelog.api.operations.appending.checklist import STATED_ROW_CHECKS
+from lakelog.api.operations.appending.checklist import COPIED_ROW_CHECKS
 from lakelog.api.operations.publishing import publish_audited, require_audit
 from lakelog.api.topic import Topic
 from lakelog.errors import InvalidRequest
 from lakelog.ingest.inputs.opening import FileOptions
+from lakelog.latest.erasure import erased_keys
 from lakelog.log.append import AppendOptions
 from lakelog.metadata.adoption import Takeover
+from lakelog.metadata.tail import LogEnd
 from lakelog.model.column_settings import CARRYING_SETTINGS, select_columns
 from lakelog.model.config import CHANGE_ONLY_COLUMNS, INSERT_ONLY_COLUMNS, KEPT_COLUMNS, TopicConfig
 from lakelog.model.hints import replace_hint
@@ -46,7 +49,7 @@ from lakelog.publishing.comparison.verdict import Verdict, judge
 from lakelog.storage import filesystem, frames, table_properties, tables
 
 if TYPE_CHECKING:
-    from pyspark.sql import Column
+    from pyspark.sql import Column, DataFrame
 
 # Returns warnings about the settings of the sources that may have caused differences.
 Explain = Callable[[Differences], list[str]]
@@ -186,7 +189,8 @@ def _follow_columns(topic: Topic, existing: ExistingTable) -> None:
     stored: Any = frames.parse_type(topic.spark, existing.format_type(existing.values), what="value")
     before: Any = topic.types.value
     published: Any = columns.select_types(topic.log).value
-    if lacking := [name for name in published.names if name not in stored.names]:
+    flag = columns.find_flag(topic.log)
+    if lacking := [name for name in published.names if name not in stored.names and not (flag and name == flag.name)]:
         raise InvalidRequest(
             f"{existing.table} lacks {', '.join(lacking)}, which the trial of {topic.name} publishes.",
             effect=UNCHANGED,
@@ -249,6 +253,7 @@ def _keep_differences(
     if deleted:
         announce(" ".join([*doubts, *_Deletes(deleted, deleted).announce()]))
     is_kept = _select_kept(corrects=corrects)
+    records = replace(existing, source_only={}).select_records()
     with tables.translate_errors(log.name):
         counts = [
             F.count("*"),
@@ -260,17 +265,16 @@ def _keep_differences(
         reconciled = reconcile(
             log,
             read_current_rows(context, log, end),
-            replace(existing, source_only={}).select_records(),
+            records if existing.flag is None else records.filter("NOT tombstone"),
             found.rows.withColumn("is_kept", is_kept),
             log_version=end.version,
             own_columns=own_columns,
             stamped=stamped,
         )
     if reconciled.keys:
-        require_unchanged(log, existing.table, existing.version)
-        # The rows are the table's own, so they pass no quality rule and need no completion.
-        options = AppendOptions(token=SWITCH_LOAD_PREFIX + uuid.uuid4().hex, as_of=end)
-        append_prepared(context, reconciled.records, FileOptions(), options, checks=STATED_ROW_CHECKS)
+        _append_copies(topic, existing, reconciled.records, end)
+    has_copies = _keep_flagged_rows(topic, existing, records, found) or bool(reconciled.keys)
+    if has_copies:
         # The trial's snapshots lack what the table keeps, so none of them may be the newest.
         topic.snapshot(note=f"switch to {existing.table}")
     corrected = compared.mistakes if corrects else 0
@@ -303,9 +307,35 @@ def _keep_differences(
             f"The trial's runs left out {', '.join(gained)}, so that may be outdated in up to"
             f" {format_count(changed, 'changed row')}."
         )
-    if reconciled.keys:
+    if has_copies:
         notes.append("A restore to a state of the trial would take back what the switch has kept of the table.")
     return Switched(corrected, kept, total - kept - corrected, compared, notes)
+
+
+def _append_copies(topic: Topic, existing: ExistingTable, records: DataFrame, end: LogEnd) -> None:
+    """Append records with the table's own rows, which pass no quality rule and need no completion."""
+    require_unchanged(topic.log, existing.table, existing.version)
+    options = AppendOptions(token=SWITCH_LOAD_PREFIX + uuid.uuid4().hex, as_of=end)
+    append_prepared(topic._context, records, FileOptions(), options, checks=COPIED_ROW_CHECKS)
+
+
+def _keep_flagged_rows(topic: Topic, existing: ExistingTable, records: DataFrame, found: Differences) -> bool:
+    """Append the flagged rows that the topic would show differently. Return whether there are any."""
+    if existing.flag is None:
+        return False
+    context = topic._context
+    end = context.prepare_write()
+    log = context.log
+    with tables.translate_errors(log.name):
+        current = read_current_rows(context, log, end)
+        rows = restate_flagged(log, existing.flag, current, records, applied=found.applied, log_version=end.version)
+        if (is_erased := erased_keys.select_is_erased(log, end, context.properties)) is not None:
+            rows = rows.filter(~F.coalesce(is_erased, F.lit(False)))
+        rows = frames.checkpoint_lazily(rows)
+        count = rows.count()
+    if count:
+        _append_copies(topic, existing, rows, end)
+    return bool(count)
 
 
 def _select_kept(*, corrects: bool) -> Column:

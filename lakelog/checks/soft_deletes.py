@@ -9,6 +9,7 @@ from typing import TYPE_CHECKING
 
 from lakelog.ingest.inputs.opening import ORDER
 from lakelog.ingest.request import Request
+from lakelog.ingest.staging.hazards import prepare_checks
 from lakelog.ingest.staging.screening import is_accepted
 from lakelog.ingest.staging.spark import validate_records
 from lakelog.latest.soft_deletes import KEY, carry_values
@@ -62,6 +63,8 @@ def fill_deletes(
     carried = carry_values(log, both.withColumn("delivery", delivery))
     carried = carried.filter("row_order IS NOT NULL AND carried IS NOT NULL").select("row_order", "carried")
 
+    # Hazards go by what the input has, so that a file of only keys is still reported.
+    rows = prepare_checks(log, replace(request, rows=rows)).drop("absent")
     is_carried = F.col("carried").isNotNull()
     columns = {name: F.when(is_carried, F.col("carried")[name]).otherwise(F.col(name)) for name in ("value", "headers")}
     filled = rows.join(carried, "row_order", "left").withColumns(

@@ -14,13 +14,14 @@ from lakelog.cli.console import output
 from lakelog.cli.console.context import CommandContext, TopicArgument, register_command
 from lakelog.cli.console.input import parse_settings
 from lakelog.cli.console.progress import show_progress
-from lakelog.cli.topics import DeletionVectors, Settings
+from lakelog.cli.topics import DeletionVectors, Settings, SoftDelete
 from lakelog.errors import NOTHING_WRITTEN, InvalidRequest
 from lakelog.model.config import ALL_VECTORS, parse
 from lakelog.model.hints import name_option, spell_option
 from lakelog.model.names import check_topic_name
 from lakelog.model.results import Adopted
 from lakelog.model.results.previews import describe_clauses
+from lakelog.model.soft_deletes import add_soft_delete
 from lakelog.model.text import format_count
 from lakelog.model.toml_text import format_key, format_value
 
@@ -51,6 +52,7 @@ def adopt(
         ),
     ] = None,
     delete_when: setup.DeleteWhen = None,
+    soft_delete: SoftDelete = None,
     trial: Annotated[
         bool, typer.Option("--trial", help="Publish to a table of the topic's own, and never write to TABLE.")
     ] = False,
@@ -119,7 +121,7 @@ def adopt(
     from lakelog.sources.locations import describe_source
 
     check_topic_name(topic)
-    settings = {**(ALL_VECTORS if deletion_vectors else {}), **parse_settings(setting)}
+    settings = {**(ALL_VECTORS if deletion_vectors else {}), **add_soft_delete(parse_settings(setting), soft_delete)}
     offsets = [f"starting_offsets.{item.strip()}" for item in starting_offsets.split(",")] if starting_offsets else []
     options = setup.parse_source_options(flags, inputs, *offsets, starting_version=starting_version)
     if not locations:

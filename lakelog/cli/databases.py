@@ -12,12 +12,13 @@ from lakelog.cli.console import output
 from lakelog.cli.console.context import CommandContext, OptionalTopic, register_command
 from lakelog.cli.console.progress import show_progress
 from lakelog.cli.running import report_run
-from lakelog.cli.topics import DeletionVectors
+from lakelog.cli.topics import DeletionVectors, SoftDelete
 from lakelog.errors import InvalidRequest
 from lakelog.job.commands.flags import CompareFlags
 from lakelog.model.config import ALL_VECTORS
 from lakelog.model.hints import cli_hint
 from lakelog.model.results.databases import Compared, ComparedWithTable
+from lakelog.model.soft_deletes import add_soft_delete
 from lakelog.model.text import format_count
 
 commands = typer.Typer()
@@ -51,6 +52,7 @@ def replicate(
     driver: Annotated[
         str | None, typer.Option(metavar="CLASS", help="The JDBC driver, if not that of PostgreSQL, MySQL or MariaDB.")
     ] = None,
+    soft_delete: SoftDelete = None,
     deletion_vectors: DeletionVectors = False,
     dry_run: Annotated[bool, typer.Option("--dry-run", help="Show the plan, and write nothing.")] = False,
 ) -> None:
@@ -68,8 +70,8 @@ def replicate(
 
     given = {"user": user, "password": password, "driver": driver, "include": include, "exclude": exclude}
     section = build_section(url, {**given, "prefix": prefix, "cursor": cursor, "slot": slot})
-    if deletion_vectors:
-        section["settings"] = dict(ALL_VECTORS)
+    if topic_settings := add_soft_delete(ALL_VECTORS if deletion_vectors else {}, soft_delete):
+        section["settings"] = dict(topic_settings)
     name = name or choose_name(section)
     draft = Draft(name, section, root=call.root, config=call.config)
     database = draft.settings.databases[name]

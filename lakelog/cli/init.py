@@ -10,9 +10,10 @@ from lakelog.cli import setup
 from lakelog.cli.console import output
 from lakelog.cli.console.context import CommandContext, TopicArgument, register_command
 from lakelog.cli.console.input import parse_settings
-from lakelog.cli.topics import DeletionVectors
+from lakelog.cli.topics import DeletionVectors, SoftDelete
 from lakelog.model.hints import cli_hint
 from lakelog.model.names import TableRef, check_topic_name
+from lakelog.model.soft_deletes import add_soft_delete
 
 commands = typer.Typer()
 
@@ -39,6 +40,7 @@ def init(
     delete_when: setup.DeleteWhen = None,
     *,
     flags: setup.SourceFlags,
+    soft_delete: SoftDelete = None,
     topic_settings: Annotated[
         list[str] | None, typer.Option("--set", metavar="NAME=VALUE", help="A topic setting. Repeatable.")
     ] = None,
@@ -73,6 +75,7 @@ def init(
     check_topic_name(topic)
     draft = ConfigDraft(root=call.root, config=call.config)
     options = setup.parse_source_options(flags, inputs)
+    settings = add_soft_delete(parse_settings(topic_settings, "--set"), soft_delete)
     request = SetupRequest(
         topic=topic,
         source_table=describe_source(location, options, draft.file.parent),
@@ -83,7 +86,7 @@ def init(
         start_over=start_over,
         dry_run=dry_run,
         deletion_vectors=deletion_vectors,
-        settings=keywords.parse_topic_settings(parse_settings(topic_settings, "--set"), draft.file.parent.resolve()),
+        settings=keywords.parse_topic_settings(settings, draft.file.parent.resolve()),
         in_catalog="/" not in str(draft.settings.root),
         after=flags.after,
     )

@@ -32,6 +32,10 @@ DeletionVectors = Annotated[
         help="Write only the changed rows of the latest and the published table. Not every Delta reader supports this.",
     ),
 ]
+SoftDelete = Annotated[
+    str | None,
+    typer.Option(metavar="COLUMN", help="Keep deleted rows in the published table, and flag them in this column."),
+]
 Settings = Annotated[list[str] | None, typer.Option("--set", metavar="NAME=VALUE", help="A setting. Repeatable.")]
 Assignments = Annotated[
     list[str] | None, typer.Argument(metavar="[NAME=VALUE]...", help="Settings to change.", show_default=False)

@@ -16,6 +16,7 @@ from lakelog.api.binding.decorator import operation
 from lakelog.api.binding.warning_log import log_warnings
 from lakelog.errors import NOTHING_WRITTEN, InvalidRequest
 from lakelog.model.results import Adopted, ResultList, Run
+from lakelog.model.soft_deletes import add_soft_delete
 
 if TYPE_CHECKING:
     from lakelog.model.declarations import Applied
@@ -73,6 +74,7 @@ class Lake(BaseLake):
         where: str | None = None,
         after: str | Sequence[str] | None = None,
         settings: Mapping[str, Any] | None = None,
+        soft_delete: str | None = None,
         deletion_vectors: bool = False,
         yes: bool = False,
         replace: bool = False,
@@ -102,6 +104,8 @@ class Lake(BaseLake):
             settings: Topic settings, such as ``{"quality.suites": "./expectations"}``. A repeated call applies them
                 too, and keeps those that it leaves out. In a catalog, ``{"publish.table": False}`` leaves out the
                 published table, and readers query the topic's view.
+            soft_delete: Keep deleted rows in the published table, and flag them in this BOOLEAN column. With a type,
+                as in ``"deleted_at TIMESTAMP"``, the column has the time of the delete.
             deletion_vectors: Write only the changed rows of the latest and the published table. Not every Delta
                 reader supports this.
             yes: Accept what the data suggests for the key, the order, the deletes and ``sync``, where they are left
@@ -159,7 +163,7 @@ class Lake(BaseLake):
                 **file_options,
             },
             types=types,
-            settings=settings,
+            settings=add_soft_delete(settings, soft_delete),
             deletion_vectors=deletion_vectors,
             accept=yes,
             after=join_names("after", after),
@@ -177,6 +181,7 @@ class Lake(BaseLake):
         order_by: str | Sequence[str] | None = None,
         insert_only: str | Sequence[str] | None = None,
         change_only: str | Sequence[str] | None = None,
+        soft_delete: str | None = None,
         partitions: int = 1,
         config: Mapping[str, Any] | None = None,
         dry_run: bool = False,
@@ -204,6 +209,8 @@ class Lake(BaseLake):
                 Without ``source``, such a column needs its type, as in ``"rev BIGINT"``.
             insert_only: The columns that keep the value of a row's insert, or ``"*"`` if no row is ever updated.
             change_only: The columns that keep their values unless another column changes, such as ``updated_at``.
+            soft_delete: The column that flags deleted rows: a BOOLEAN, or a TIMESTAMP with the time of the delete.
+                The rows that are flagged already stay. ``"none"`` declines the proposal.
             partitions: The number of log partitions.
             config: Other settings of the topic.
             dry_run: Check the table and its keys, and write nothing. The result's ``preview`` shows what a transform
@@ -238,6 +245,7 @@ class Lake(BaseLake):
             lake.run(result.configuration)
         """
         self._context.require_session("adopt")
+        config = add_soft_delete(config, soft_delete)
         if source is None:
             flags = {"trial": trial or None, "correct": correct, "accept_differences": accept_differences or None}
             given = {**flags, "ignore_columns": ignore_columns, **source_options}

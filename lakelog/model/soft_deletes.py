@@ -3,7 +3,11 @@
 from __future__ import annotations
 
 import re
-from typing import TYPE_CHECKING, NamedTuple
+from collections.abc import Mapping
+from typing import TYPE_CHECKING, Any, NamedTuple
+
+from lakelog.errors import NOTHING_WRITTEN, InvalidConfig
+from lakelog.model.hints import spell_option
 
 if TYPE_CHECKING:
     from pyspark.sql.types import DataType
@@ -62,3 +66,30 @@ class Flag(NamedTuple):
 def normalize(text: str) -> str:
     """Return a value of the setting as it is stored. Raises `ValueError` if it is invalid."""
     return str(Flag.parse(text) or "")
+
+
+def add_soft_delete(settings: Any, soft_delete: object) -> Any:
+    """Return a topic's settings with the one that the option ``soft_delete`` stands for, if that is given.
+
+    Raises:
+        InvalidConfig: The option names no column, or the settings name another.
+    """
+    # The caller rejects settings that are no mapping.
+    if soft_delete is None or not isinstance(settings or {}, Mapping):
+        return settings
+    option = spell_option("soft_delete", soft_delete)
+    try:
+        if not isinstance(soft_delete, str):
+            raise ValueError("must be a column name")
+        text = normalize(soft_delete)
+    except ValueError as error:
+        raise InvalidConfig(f"{option}: {error}.", effect=NOTHING_WRITTEN, setting=SETTING) from error
+    combined = {SETTING: text, **(settings or {})}
+    if combined[SETTING] not in (text, soft_delete):
+        raise InvalidConfig(
+            f"{option} contradicts {SETTING}={combined[SETTING]}.",
+            effect=NOTHING_WRITTEN,
+            fix="Remove one of them.",
+            setting=SETTING,
+        )
+    return combined

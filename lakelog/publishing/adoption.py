@@ -9,14 +9,17 @@ from dataclasses import dataclass
 from typing import TYPE_CHECKING
 
 from lakelog.errors import NOTHING_WRITTEN, InvalidRequest, LakelogError, NotFound, NotReady
+from lakelog.latest.soft_deletes import mark_flagged
 from lakelog.model.comments import walk_fields
 from lakelog.model.config import KEPT_COLUMNS, did_you_mean
 from lakelog.model.hints import spell_option
 from lakelog.model.names import TableRef, format_json_key, quote_identifier
 from lakelog.model.records import Types, build_not_null_sql, format_ddl
+from lakelog.model.soft_deletes import Flag
 from lakelog.model.spark_functions import F
 from lakelog.model.text import format_count
 from lakelog.model.widening import build_struct
+from lakelog.publishing.comparison.flagged import match_flag
 from lakelog.publishing.conversion import build_conversion_sql, fold_name, to_topic_name, to_topic_type
 from lakelog.publishing.definition import DEFAULT, Definition
 from lakelog.publishing.vacuum import find_other_file
@@ -46,6 +49,7 @@ class ExistingTable:
         order_by: The topic's names of the value columns that order the records of a key.
         computed: The generated and identity columns, which the table still computes and the topic leaves out.
         source_only: The SQL type of each ordering column that the table lacks. The topic has those columns too.
+        flag: The column that flags deleted rows, if the topic has soft deletes and the table has that column.
     """
 
     definition: Definition
@@ -55,6 +59,7 @@ class ExistingTable:
     order_by: list[str]
     computed: list[str]
     source_only: Mapping[str, str]
+    flag: Flag | None = None
 
     @property
     def table(self) -> TableRef:
@@ -89,11 +94,23 @@ class ExistingTable:
         )
 
     def select_records(self) -> DataFrame:
-        """Return the rows as records, so that no column name is mistaken for a record's own field."""
+        """Return the rows as records, so that no column name is mistaken for a record's own field.
+
+        With a `flag`, they also have ``tombstone`` and ``headers``, which make a flagged row a soft delete.
+        """
         unknown = [f"CAST(NULL AS {kind}) AS {quote_identifier(name)}" for name, kind in self.source_only.items()]
         key = ", ".join(map(self._select_column, self.keys))
         value = ", ".join([*map(self._select_column, self.values), *unknown])
-        return self.definition.rows.selectExpr(f"struct({key}) AS key", f"struct({value}) AS value")
+        record = [f"struct({key}) AS key", f"struct({value}) AS value"]
+        if self.flag is None:
+            return self.definition.rows.selectExpr(*record)
+        rows = self.definition.rows.selectExpr(*record, f"{quote_identifier(self.flag.name)} AS flag")
+        tombstone = F.expr(self.flag.build_is_set_sql("flag"))
+        return rows.withColumns({"tombstone": tombstone, "headers": mark_flagged(self.flag, "flag")}).drop("flag")
+
+    def format_flag(self, wanted: Flag) -> str:
+        """Return the value of ``soft.delete.column``. If the table has the column, that decides its type."""
+        return str(wanted if self.flag is None else self.flag._replace(name=to_topic_name(self.flag.name)))
 
     def _select_column(self, name: str) -> str:
         stored = self.definition.schema[name].dataType
@@ -108,8 +125,10 @@ def examine(
     order_by: Sequence[str],
     time_column: str = "",
     source_types: Mapping[str, str] | None = None,
+    *,
+    flag: Flag | None = None,
 ) -> ExistingTable:
-    """Read a table's definition and assign its columns. The topic leaves out ``time_column``, which a publish fills.
+    """Read a table's definition and assign its columns. A publish fills ``time_column`` and ``flag``, not the topic.
 
     An ordering column that the table lacks needs a SQL type: in ``source_types``, or after its name as in ``rev INT``.
 
@@ -135,6 +154,8 @@ def examine(
             )
     computed = [name for name in names if name not in keys and name in definition.computed]
     values = [name for name in names if name not in keys + computed and name.lower() != time_column.lower()]
+    if (flag := match_flag(flag, table, definition.schema)) is not None:
+        values.remove(*_match_columns(table, values, [flag.name], "flag of deleted rows"))
     if not values:
         raise InvalidRequest(
             f"{table} has no column besides its key, but a topic needs a value.", effect=NOTHING_WRITTEN
@@ -143,7 +164,8 @@ def examine(
     source_only = {name: sql_type for name, sql_type in typed if sql_type}
     advice = f" For a column that only the source has, add its type, as in {spell_option('order_by', 'rev BIGINT')}."
     ordering = _match_columns(table, [*values, *source_only], [name for name, _ in typed], "value column", advice)
-    return ExistingTable(definition, version, keys, values, list(map(to_topic_name, ordering)), computed, source_only)
+    order = list(map(to_topic_name, ordering))
+    return ExistingTable(definition, version, keys, values, order, computed, source_only, flag)
 
 
 def _find_source_column(text: str, stored: Sequence[str], source_types: Mapping[str, str]) -> tuple[str, str | None]:

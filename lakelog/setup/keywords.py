@@ -42,7 +42,7 @@ SOURCE_KEYWORDS: dict[str, SettingType] = {
     if name not in ("bootstrap_servers", "sync", "delete_when")
 } | {"partial": bool, "ignore_nulls": bool}
 KEYWORDS: dict[str, SettingType] = {
-    **dict.fromkeys(("key_columns", "order_by", "delete_when", "types"), str),
+    **dict.fromkeys(("key_columns", "order_by", "delete_when", "types", "soft_delete"), str),
     **dict.fromkeys(("sync", "replace", "yes", "dry_run", "deletion_vectors"), bool),
     "settings": dict,
     **SOURCE_KEYWORDS,

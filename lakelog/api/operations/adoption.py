@@ -23,14 +23,15 @@ from lakelog.errors import NOTHING_WRITTEN, InvalidConfig, InvalidRequest, Refus
 from lakelog.log.loads import Appends
 from lakelog.metadata.adoption import Takeover
 from lakelog.model import config as settings
-from lakelog.model import topic_defaults
+from lakelog.model import soft_deletes, topic_defaults
 from lakelog.model.arguments import validate_settings
-from lakelog.model.column_settings import validate_column_settings
+from lakelog.model.column_settings import validate_column_settings, validate_flag
 from lakelog.model.config import TopicConfig
 from lakelog.model.names import TableRef, check_topic_name
 from lakelog.model.ordering import OrderingRule
 from lakelog.model.records import Types, list_flat_columns
 from lakelog.model.results import Adopted
+from lakelog.model.soft_deletes import Flag
 from lakelog.model.text import choose_hint
 from lakelog.model.topic_properties import NEWEST_ADOPTED
 from lakelog.publishing import adoption, ownership, publish, state, target
@@ -75,9 +76,13 @@ def adopt(
         raise InvalidConfig(f"The adopted table becomes the published table. Leave out {SETTING}.", setting=SETTING)
     location = _qualify(context, table)
     ref = locate_table(context, name, location)
-    time_column = TopicConfig(given, context.table.defaults()).text(target.TIME_SETTING)
+    effective = TopicConfig(given, context.table.defaults())
+    time_column = effective.text(target.TIME_SETTING)
+    flag = Flag.parse(effective.text(soft_deletes.SETTING))
     ordering = _split_names(order_by or (), "order_by")
-    existing = adoption.examine(context.spark, ref, keys, ordering, time_column, source_types)
+    existing = adoption.examine(context.spark, ref, keys, ordering, time_column, source_types, flag=flag)
+    if flag is not None:
+        given[soft_deletes.SETTING] = existing.format_flag(flag)
     stored = _choose_settings(existing, given, resolve_column_options(existing, insert_only, change_only))
     stored |= settings.parse(topic_defaults.choose_limits({**context.table.defaults(), **given}))
     stored |= settings.parse({SETTING: publish_to or location})
@@ -96,7 +101,7 @@ def adopt(
         existing.computed,
         resumed=topic is not None,
         dry_run=dry_run,
-        notes=adoption.list_notes(existing),
+        notes=[*adoption.list_notes(existing), *_note_new_flag(existing, flag)],
     )
     if dry_run:
         return result
@@ -120,7 +125,19 @@ def adopt(
     if publish_to is not None:
         publish.publish(topic.log, destination)
         return result
-    return replace(result, version=publish.claim(topic.log, ref))
+    log = topic.log
+    if flag is not None and existing.flag is None:
+        # The next publish adds the column.
+        without = {**topic._context.settings, soft_deletes.SETTING: ""}
+        log = replace(log, config=TopicConfig(without, topic.lake_defaults()))
+    return replace(result, version=publish.claim(log, ref))
+
+
+def _note_new_flag(existing: ExistingTable, flag: Flag | None) -> list[str]:
+    if flag is None or existing.flag is not None:
+        return []
+    similar = settings.did_you_mean(flag.name, existing.values)
+    return [f"The table has no column {flag.name}, so all its rows are live, and a publish adds the column.{similar}"]
 
 
 def resolve_column_options(
@@ -236,6 +253,7 @@ def _validate_topic(
         rule = OrderingRule.from_config(effective)
         rule.version_type(types.value)
         validate_column_settings(effective, types.value, stored)
+        validate_flag(effective, types)
     except InvalidConfig as error:
         raise InvalidConfig(
             f"{existing.table} cannot be adopted. {error.problem}",

@@ -27,7 +27,7 @@ SECTIONS: Mapping[str, Sequence[str]] = {
 MAIN_OPTIONS = "Options"
 # The parameters of each group, by name. The first match applies, and the rest are a command's main options.
 OPTION_GROUPS: Mapping[str, Collection[str]] = {
-    MAIN_OPTIONS: ("delete_when", "sync"),
+    MAIN_OPTIONS: ("delete_when", "sync", "soft_delete"),
     "Rows and columns": (*MAPPING_OPTIONS, "types", "insert_only", "change_only"),
     "The topic": ("setting", "topic_settings", "partitions", "deletion_vectors", "after"),
     "Files and folders": FOLDER_OPTIONS,

@@ -45,14 +45,16 @@ def find_corrections(log: TopicLog, target: Target, candidates: DataFrame) -> Da
         later = carry_values(log, rows).filter("is_later AND NOT is_own")
         return later.select(*PLACE, F.col("carried").alias(name), *columns)
 
-    pairs = play(records.filter("NOT is_own"), "without", "value", "headers").join(play(records, "with_load"), PLACE)
-    carried_type = pairs.schema["without"].dataType
-    is_same = " <=> ".join(build_comparable_sql(side, carried_type) for side in ("without", "with_load"))
+    pairs = play(records.filter("NOT is_own"), "without_load", "value", "headers").join(
+        play(records, "with_load"), PLACE
+    )
+    carried_type = pairs.schema["without_load"].dataType
+    is_same = " <=> ".join(build_comparable_sql(side, carried_type) for side in ("without_load", "with_load"))
     names = getattr(log.types.value, "names", ())
     version = F.struct(*[F.when(F.lit(name in log.rule.columns), F.col("value")[name]).alias(name) for name in names])
     has_version = log.rule.version().isNotNull() & F.lit(bool(log.rule.columns))
     plain = F.struct(F.when(has_version, version).alias("value"), "headers")
-    return pairs.filter(f"NOT ({is_same})").select(*PLACE, F.coalesce("without", plain).alias("corrected"))
+    return pairs.filter(f"NOT ({is_same})").select(*PLACE, F.coalesce("without_load", plain).alias("corrected"))
 
 
 def _add_deliveries(log: TopicLog, target: Target, records: DataFrame) -> DataFrame:

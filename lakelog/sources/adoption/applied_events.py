@@ -10,6 +10,7 @@ from __future__ import annotations
 from collections.abc import Collection
 from typing import TYPE_CHECKING, Any, NamedTuple
 
+from lakelog.latest import soft_deletes
 from lakelog.model.column_settings import CARRYING_SETTINGS, select_columns
 from lakelog.model.config import INSERT_ONLY_COLUMNS, KEPT_COLUMNS, UNPUBLISHED_COLUMNS
 from lakelog.model.equality import build_comparable_sql
@@ -223,14 +224,21 @@ def build_baseline(log: TopicLog, applied: DataFrame, current: DataFrame) -> Bas
             F.expr("max_by(tombstone, struct(version, place, tombstone))").alias("is_deleted"),
         )
     )
-    rows = current.selectExpr("key", "value", "version AS row_version", "NOT tombstone AS is_live")
+    flagged = F.when(soft_deletes.is_soft(), F.struct(soft_deletes.select_shown_value(log).alias("shown"), "headers"))
+    rows = current.withColumn("flagged", flagged).selectExpr(
+        "key", "value", "version AS row_version", "NOT tombstone AS is_live", "flagged"
+    )
     is_absent = F.col("is_live").isNull()
+    # A job may flag a row without giving it the version of its delete.
+    is_deleted_later = F.expr("flagged IS NOT NULL AND is_deleted AND coalesce(newest > row_version, true)")
 
     def build_field(name: str) -> Column:
         if name not in log.rule.columns:
             return F.col("value")[name]
         supplied = F.col("newest" if len(log.rule.columns) == 1 else f"newest.v{log.rule.columns.index(name)}")
-        return F.when(is_absent | F.lit(name in source_only), supplied).otherwise(F.col("value")[name])
+        return F.when(is_absent | is_deleted_later | F.lit(name in source_only), supplied).otherwise(
+            F.col("value")[name]
+        )
 
     keys = newest.join(rows, "key", "full").withColumn(
         "value", F.struct(*[build_field(name).alias(name) for name in value_type.names])
@@ -246,4 +254,9 @@ def build_baseline(log: TopicLog, applied: DataFrame, current: DataFrame) -> Bas
     keys = frames.checkpoint_lazily(keys.withColumns(flags).filter(" OR ".join(flags)))
     example = F.expr("min(if(is_contradicted, to_json(struct(key)), NULL))")
     counts = keys.agg(*[F.count_if(name) for name in flags], example).collect()[0]
-    return Baseline(keys.filter("is_needed").selectExpr("key", "value", "is_live IS NOT TRUE AS tombstone"), *counts)
+    record = [F.col("key"), F.col("value"), F.expr("is_live IS NOT TRUE AS tombstone")]
+    if soft_deletes.find_flag(log) is not None:
+        shown = F.col("flagged.shown")
+        headers = soft_deletes.mark_shown_order(log, F.col("flagged.headers"), shown=shown, value=F.col("value"))
+        record.append(F.when(shown.isNotNull(), headers).alias("headers"))
+    return Baseline(keys.filter("is_needed").select(*record), *counts)

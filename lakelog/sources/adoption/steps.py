@@ -12,7 +12,7 @@ from dataclasses import replace
 from typing import TYPE_CHECKING
 
 from lakelog.api.operations.appending.append import append_prepared, read_current_rows
-from lakelog.api.operations.appending.checklist import STATED_ROW_CHECKS
+from lakelog.api.operations.appending.checklist import COPIED_ROW_CHECKS
 from lakelog.checks import adopted_keys
 from lakelog.errors import Damaged, InvalidRequest, NotFound, Refused
 from lakelog.ingest.inputs.mapping import translate_mapping_errors
@@ -229,7 +229,7 @@ class _Steps:
         if baseline.size:
             # The rows are the table's own, so they pass no quality rule and need no completion.
             options = AppendOptions(as_of=end)
-            append_prepared(context, baseline.records, FileOptions(), options, checks=STATED_ROW_CHECKS)
+            append_prepared(context, baseline.records, FileOptions(), options, checks=COPIED_ROW_CHECKS)
         if versions < keys:
             adopted_keys.forget_revision_counter(log, events=keys)
         self._note_unversioned(baseline.unversioned)

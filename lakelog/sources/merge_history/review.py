@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import functools
 from collections.abc import Callable, Mapping, Sequence
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING, Any, NamedTuple
 
 from lakelog.latest.soft_deletes import find_flag
 from lakelog.metadata.commit_metadata import get_metadata, preserves_data
@@ -87,16 +87,27 @@ def _has_own_deletes(source: Source) -> bool:
     return not isinstance(source, TableSettings) or source.removed_rows != IGNORE
 
 
-def review_clauses(spark: SparkSession, table: TableRef, rules: TopicRules) -> list[MergeClause]:
-    """Return the clauses of the job that maintains a table, or none if its history has none. Cost: reads that."""
+class JobHistory(NamedTuple):
+    """The newest rows of a table's history, and the SQL type of each of its columns."""
+
+    commits: Sequence[Any]
+    columns: Mapping[str, str]
+
+    def list_statements(self) -> list[Statement]:
+        """List the MERGE statements that the table's job still runs."""
+        return select_current(_parse_writes(self.commits, self.columns)[1])
+
+
+def read_job_history(spark: SparkSession, table: TableRef) -> JobHistory:
+    """Read what a table tells about the job that maintains it."""
     with tables.translate_errors(table):
         columns = dict(tables.read(spark, table).dtypes)
-    return review_history(tables.read_history(spark, table, READ_COMMITS), columns, rules)
+    return JobHistory(tables.read_history(spark, table, READ_COMMITS), columns)
 
 
-def read_statements(spark: SparkSession, table: TableRef, columns: Mapping[str, str]) -> list[Statement]:
-    """Return the MERGE statements that a table's job still runs. ``columns`` are the table's, with their SQL types."""
-    return select_current(_parse_writes(tables.read_history(spark, table, READ_COMMITS), columns)[1])
+def review_clauses(spark: SparkSession, table: TableRef, rules: TopicRules) -> list[MergeClause]:
+    """Return the clauses of the job that maintains a table, or none if its history has none. Cost: reads that."""
+    return review_history(*read_job_history(spark, table), rules)
 
 
 def _parse_writes(history: Sequence[Any], columns: Mapping[str, str]) -> tuple[list[Commit], list[Statement]]:
