@@ -120,7 +120,7 @@ def test_a_deleted_row_stays_until_it_is_erased(lake, clock):
 
     # A wrong flag that has lakelog's own tag is found only by comparing the rows.
     published = DeltaTable(f"{topic.root}/t/published")
-    tag = published.history(1)[0]["userMetadata"]
+    tag = next(iter(published.history(1)))["userMetadata"]
     cursor = json.dumps(json.loads(tag) | {"checked": published.version()})
     rows = topic.spark.read.format("delta").load(published.table_uri).filter("id = 4").localCheckpoint()
     writer = rows.selectExpr("id", "name", "rev", "false AS gone").write.format("delta").mode("overwrite")
@@ -150,8 +150,8 @@ def test_the_time_of_the_first_delete_and_the_columns_that_stay(lake, clock, tmp
     assert table == {1: ("old", 1, first), 2: ("back", 1, None), 3: ("back", 1, second), 4: ("old", 1, None)}
     assert [row["value"]["name"] for row in topic.read().filter("key.id = 3 AND tombstone").collect()].count("old") == 1
 
-    (tmp_path / "keys.csv").write_text("id\n4\n")
-    assert "has keys but no values" in " ".join(topic.append(str(tmp_path / "keys.csv")).warnings)
+    (tmp_path / "keys.ndjson").write_text('{"key": {"id": 4}}\n')
+    assert "has keys but no values" in " ".join(topic.append(str(tmp_path / "keys.ndjson")).warnings)
     topic.configure({SETTING: ""})
     assert sorted(publish(topic)) == [2]
 
