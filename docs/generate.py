@@ -59,7 +59,7 @@ and for a topic from `topic create` or a section that you write in `lakelog.toml
 # The sections of the settings reference, each with the beginnings of its settings' names. The first match applies.
 SETTING_GROUPS = {
     "Common settings": ("publish.table", "unknown.columns", "deletion.vectors", "history.keep", "max.staleness.ms"),
-    "Ordering and deletes": ("compaction.", "tombstone."),
+    "Ordering and deletes": ("compaction.", "tombstone.", "soft."),
     "Columns": ("inferred.", "column.", "keep.", "insert.", "change.only."),
     "History": ("history.",),
     "Loading": (
