@@ -9,6 +9,7 @@ from dataclasses import dataclass, field
 from lakelog.errors import Damaged, NotFound
 from lakelog.latest import merge, silver
 from lakelog.latest.erasure import erased
+from lakelog.latest.soft_deletes import find_flag, is_soft
 from lakelog.latest.verify import Snapshots
 from lakelog.log import batch_rows, bronze, withdrawn
 from lakelog.metadata import inspection
@@ -79,7 +80,10 @@ def _find_missing_winners(log: TopicLog, end: LogEnd) -> OffsetRanges:
             build_lookup([cleaned[index][part] for index in range(log.partitions)], F.col("partition"))
             for part in (0, 1)
         )
-        rows = silver.read_rows(log).filter(~F.col("tombstone") & (F.col("offset") >= first) & (F.col("offset") < stop))
+        is_lasting = ~F.col("tombstone")
+        if find_flag(log) is not None:
+            is_lasting |= is_soft() & F.col("delete_horizon").isNull()
+        rows = silver.read_rows(log).filter(is_lasting & (F.col("offset") >= first) & (F.col("offset") < stop))
         rows = erased.exclude_erased(rows, log.uuid, erased.read_erasures(log.spark, log.root, log.uuid)).select(
             join_columns
         )
