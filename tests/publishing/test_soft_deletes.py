@@ -118,15 +118,6 @@ def test_a_deleted_row_stays_until_it_is_erased(lake, clock):
     assert publish(topic) == expected
     assert topic.verify().problems == []
 
-    # A wrong flag that has lakelog's own tag is found only by comparing the rows.
-    published = DeltaTable(f"{topic.root}/t/published")
-    tag = next(iter(published.history(1)))["userMetadata"]
-    cursor = json.dumps(json.loads(tag) | {"checked": published.version()})
-    rows = topic.spark.read.format("delta").load(published.table_uri).filter("id = 4").localCheckpoint()
-    writer = rows.selectExpr("id", "name", "rev", "false AS gone").write.format("delta").mode("overwrite")
-    writer.options(replaceWhere="id = 4", userMetadata=cursor).save(published.table_uri)
-    assert "differs from the latest table in 1 key" in " ".join(topic.verify().problems)
-
 
 @pytest.mark.long
 def test_the_time_of_the_first_delete_and_the_columns_that_stay(lake, clock, tmp_path):
@@ -199,6 +190,15 @@ def test_every_plan_publishes_the_same_rows(lake):
                 expected = expected | flagged | {rev: ("new", rev, False), rev - 2: ("back", rev, False)}
             assert publish(topic) == expected, one.name
         assert one.plans[0] in trace.plans or one.plans[0] is plans.Plan.REPLACE_KEYS, one.name
+
+    # A wrong flag that has lakelog's own tag is found only by comparing the rows.
+    published = DeltaTable(f"{topic.root}/t/published")
+    tag = next(iter(published.history(1)))["userMetadata"]
+    cursor = json.dumps(json.loads(tag) | {"checked": published.version()})
+    rows = topic.spark.read.format("delta").load(published.table_uri).filter("id = 6").localCheckpoint()
+    writer = rows.selectExpr("id", "name", "rev", "false AS gone").write.format("delta").mode("overwrite")
+    writer.options(replaceWhere="id = 6", userMetadata=cursor).save(published.table_uri)
+    assert "differs from the latest table in 1 key" in " ".join(topic.verify().problems)
 
 
 @pytest.mark.long
