@@ -36,7 +36,7 @@ def delete(key, rev=None):
 
 
 def read_table(topic):
-    rows = DeltaTable(f"{topic.root}/{topic.name}/published").to_pyarrow_table().to_pylist()
+    rows = topic.spark.read.format("delta").load(f"{topic.root}/{topic.name}/published").toArrow().to_pylist()
     table = {row["id"]: tuple(row.values())[1:] for row in rows}
     assert len(table) == len(rows)
     return table
