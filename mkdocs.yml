@@ -78,6 +78,7 @@ nav:
       - reference/delta-sources.md
       - reference/runs.md
       - reference/reverts.md
+      - reference/history.md
       - reference/records.md
       - reference/kafka.md
       - reference/erasure.md

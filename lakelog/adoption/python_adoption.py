@@ -33,6 +33,7 @@ def adopt_with_source(
     *,
     keywords: Mapping[str, Any],
     settings: Mapping[str, Any] | None,
+    history: bool,
     dry_run: bool,
 ) -> Adopted:
     """Adopt a table with its source. ``keywords`` are further keywords of `Lake.init`."""
@@ -59,6 +60,7 @@ def adopt_with_source(
         start_over=bool(own["replace"]),
         dry_run=dry_run,
         deletion_vectors=False,
+        history=history,
         settings=parse_topic_settings(settings, Path.cwd()),
         in_catalog="/" not in lake.root,
         after=None if after is None else [after],

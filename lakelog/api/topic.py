@@ -774,7 +774,8 @@ class Topic(Discoverable):
 
         Returns:
             The columns of `latest`, then ``_valid_from``, ``_valid_to`` (exclusive) and ``_is_current``. The bounds are
-            versions, or offsets under the ``offset`` strategy.
+            times under ``history.time``, and otherwise versions, or offsets under the ``offset`` strategy. That
+            setting, ``history.names`` and ``history.open.end`` also add ``_period_id``.
 
         Example:
             >>> orders.history(17, ordered=True).show()

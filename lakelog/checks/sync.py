@@ -12,7 +12,7 @@ from lakelog.ingest.inputs.tabular import get_column
 from lakelog.ingest.request import Request, list_warning_columns
 from lakelog.ingest.staging import spark as staging
 from lakelog.ingest.staging.row_hazards import build_suspects
-from lakelog.latest.delete_times import find_time_column
+from lakelog.latest.change_times import records_dump_times
 from lakelog.model import derived
 from lakelog.model.equality import build_comparable_sql
 from lakelog.model.records import build_timestamp
@@ -107,8 +107,8 @@ def compare_dump(
     keeps_late = F.lit(is_whole)
     if is_erased is not None:
         keeps_late &= ~F.coalesce(is_erased, F.lit(False))
-    if dump_time is not None and find_time_column(log) is not None:
-        rows = _add_dump_time(rows, dump_time)
+    if records_dump_times(log):
+        rows = _add_dump_time(log, rows, dump_time)
     records = _build_records(rows.filter("outcome != 'erased'").filter(F.expr("outcome != 'late'") | keeps_late))
     return Difference(
         Request(records, warnings=warnings, is_whole_dump=is_whole),
@@ -120,9 +120,11 @@ def compare_dump(
     )
 
 
-def _add_dump_time(changes: DataFrame, dump_time: datetime.datetime) -> DataFrame:
-    """Date the deletes, and the rows of deleted keys that return, for the history."""
-    text = F.when(F.expr("outcome = 'deleted' OR (outcome = 'inserted' AND NOT was_live)"), dump_time.isoformat())
+def _add_dump_time(log: TopicLog, changes: DataFrame, dump_time: datetime.datetime | None) -> DataFrame:
+    """Date the changes for the history. If a row's own timestamp is its version, that dates it already."""
+    text = F.lit("" if dump_time is None else dump_time.isoformat())
+    if log.rule.uses_create_time(log.config):
+        text = F.when(F.expr(f"repeats_version OR {derived.HAS_DERIVED_VERSION}"), text)
     return changes.withColumn("headers", derived.add_header(F.col("headers"), derived.DUMP_TIME, text))
 
 
@@ -169,7 +171,10 @@ def _classify_rows(log: TopicLog, dump: Request, current: DataFrame, now: int) -
         .otherwise("inserted")
     )
     tied = ~is_live & old_version.isNotNull() & F.lit(log.rule.strategy in ("header", "column"))
-    return rows.withColumns({"outcome": outcome, "tied": tied}).drop("old", "old_version", "old_clock", CONFIRMED)
+    added = {"outcome": outcome, "tied": tied}
+    if log.rule.uses_create_time(log.config):
+        added["repeats_version"] = log.rule.version() == old_version
+    return rows.withColumns(added).drop("old", "old_version", "old_clock", CONFIRMED)
 
 
 def _select_own_version(log: TopicLog) -> Column | None:
@@ -184,7 +189,7 @@ def _assign_versions(log: TopicLog, is_live: Column, now: int) -> dict[str, Colu
     rule = log.rule
     old_version = F.col("old_version")
     own = _select_own_version(log)
-    headers = derived.remove_headers(F.col("headers"), derived.PARTIAL, derived.VERSION, derived.DUMP_TIME)
+    headers = derived.remove_headers(F.col("headers"), derived.PARTIAL, derived.VERSION, *derived.TIME_HEADERS)
     origin = F.when(F.col(CONFIRMED), derived.CONFIRMED)
     columns = {
         "value": F.when(is_live, F.col("value")),

@@ -14,7 +14,7 @@ from lakelog.cli.console import output
 from lakelog.cli.console.context import CommandContext, TopicArgument, register_command
 from lakelog.cli.console.input import parse_settings
 from lakelog.cli.console.progress import show_progress
-from lakelog.cli.topics import DeletionVectors, Settings, SoftDelete
+from lakelog.cli.topics import DeletionVectors, History, Settings, SoftDelete
 from lakelog.errors import NOTHING_WRITTEN, InvalidRequest
 from lakelog.model.config import ALL_VECTORS, parse
 from lakelog.model.hints import name_option, spell_option
@@ -24,6 +24,7 @@ from lakelog.model.results.previews import describe_clauses
 from lakelog.model.soft_deletes import add_soft_delete
 from lakelog.model.text import format_count
 from lakelog.model.toml_text import format_key, format_value
+from lakelog.model.topic_defaults import choose_for_history
 
 if TYPE_CHECKING:
     from lakelog.setup.draft import ConfigDraft
@@ -93,6 +94,7 @@ def adopt(
     partitions: Annotated[int, typer.Option(help="Number of log partitions.")] = 1,
     setting: Settings = None,
     deletion_vectors: DeletionVectors = False,
+    history: History = False,
     start_over: Annotated[
         bool, typer.Option("--replace", help="Delete the topic, and start again from the table's rows.")
     ] = False,
@@ -130,6 +132,8 @@ def adopt(
         _require_unused(**choices, delete_when=delete_when, sync=flags.sync, types=flags.types, **options)
         config = parse(settings)
         lake = call.lake(creating=True, files=[table])
+        if history:
+            config = {**parse(choose_for_history(lake._context.table.defaults())), **config}
         with show_progress(f"{topic}: adopting {table}", lake.spark):
             result = lake.adopt(
                 topic,
@@ -161,6 +165,7 @@ def adopt(
         start_over=start_over,
         dry_run=dry_run,
         deletion_vectors=False,
+        history=history,
         settings=keywords.parse_topic_settings(settings, folder),
         in_catalog="/" not in str(draft.settings.root),
         after=flags.after,

@@ -12,7 +12,7 @@ from lakelog.cli.console import output
 from lakelog.cli.console.context import CommandContext, OptionalTopic, register_command
 from lakelog.cli.console.progress import show_progress
 from lakelog.cli.running import report_run
-from lakelog.cli.topics import DeletionVectors, SoftDelete
+from lakelog.cli.topics import DeletionVectors, History, SoftDelete
 from lakelog.errors import InvalidRequest
 from lakelog.job.commands.flags import CompareFlags
 from lakelog.model.config import ALL_VECTORS
@@ -20,6 +20,7 @@ from lakelog.model.hints import cli_hint
 from lakelog.model.results.databases import Compared, ComparedWithTable
 from lakelog.model.soft_deletes import add_soft_delete
 from lakelog.model.text import format_count
+from lakelog.model.topic_defaults import HISTORY
 
 commands = typer.Typer()
 
@@ -54,6 +55,7 @@ def replicate(
     ] = None,
     soft_delete: SoftDelete = None,
     deletion_vectors: DeletionVectors = False,
+    history: History = False,
     dry_run: Annotated[bool, typer.Option("--dry-run", help="Show the plan, and write nothing.")] = False,
 ) -> None:
     """Copy a database's tables to Delta tables, and set up lakelog.toml to keep them current.
@@ -70,7 +72,8 @@ def replicate(
 
     given = {"user": user, "password": password, "driver": driver, "include": include, "exclude": exclude}
     section = build_section(url, {**given, "prefix": prefix, "cursor": cursor, "slot": slot})
-    if topic_settings := add_soft_delete(ALL_VECTORS if deletion_vectors else {}, soft_delete):
+    flagged = {**(ALL_VECTORS if deletion_vectors else {}), **(HISTORY if history else {})}
+    if topic_settings := add_soft_delete(flagged, soft_delete):
         section["settings"] = dict(topic_settings)
     name = name or choose_name(section)
     draft = Draft(name, section, root=call.root, config=call.config)

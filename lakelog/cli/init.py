@@ -10,7 +10,7 @@ from lakelog.cli import setup
 from lakelog.cli.console import output
 from lakelog.cli.console.context import CommandContext, TopicArgument, register_command
 from lakelog.cli.console.input import parse_settings
-from lakelog.cli.topics import DeletionVectors, SoftDelete
+from lakelog.cli.topics import DeletionVectors, History, SoftDelete
 from lakelog.model.hints import cli_hint
 from lakelog.model.names import TableRef, check_topic_name
 from lakelog.model.soft_deletes import add_soft_delete
@@ -51,6 +51,7 @@ def init(
         ),
     ] = False,
     deletion_vectors: DeletionVectors = False,
+    history: History = False,
     dry_run: Annotated[bool, typer.Option("--dry-run", help="Show the section, and write nothing.")] = False,
     inputs: setup.SourceInputs,
 ) -> None:
@@ -86,6 +87,7 @@ def init(
         start_over=start_over,
         dry_run=dry_run,
         deletion_vectors=deletion_vectors,
+        history=history,
         settings=keywords.parse_topic_settings(settings, draft.file.parent.resolve()),
         in_catalog="/" not in str(draft.settings.root),
         after=flags.after,

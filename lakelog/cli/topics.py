@@ -36,6 +36,10 @@ SoftDelete = Annotated[
     str | None,
     typer.Option(metavar="COLUMN", help="Keep deleted rows in the published table, and flag them in this column."),
 ]
+History = Annotated[
+    bool,
+    typer.Option("--history", help="Keep every change, and publish each key's periods as a table of type 2."),
+]
 Settings = Annotated[list[str] | None, typer.Option("--set", metavar="NAME=VALUE", help="A setting. Repeatable.")]
 Assignments = Annotated[
     list[str] | None, typer.Argument(metavar="[NAME=VALUE]...", help="Settings to change.", show_default=False)

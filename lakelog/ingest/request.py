@@ -10,6 +10,7 @@ A request is a DataFrame with these columns:
 - ``raw``: the original input of an invalid record, if requested.
 - ``absent``: optional. The value fields that the record does not have, as opposed to having them as NULL. It lists
   them all for a record that has only a key, and is NULL or empty if the value itself is NULL.
+- ``changed_at``: optional. When the source committed the change, in microseconds since 1970.
 - ``warning*``: optional columns that each hold one warning sentence, or NULL where it does not apply.
 
 Input order is (src, block, row_order). Files are ordered by path and then by position, however Spark splits them.
@@ -35,6 +36,7 @@ if TYPE_CHECKING:
 
 # The problem of a record that makes the rest of its file unreadable. Such a record cannot be quarantined.
 REST_OF_FILE = "REST_OF_FILE"
+CHANGED_AT = "changed_at"
 # The warning column whose sentences, one per line, describe the record's file instead of the record.
 FILE_NOTES = "warning_file"
 # The warning column for a row that ``delete_when`` probably misjudges. This is a hazard.

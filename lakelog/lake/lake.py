@@ -17,6 +17,7 @@ from lakelog.api.binding.warning_log import log_warnings
 from lakelog.errors import NOTHING_WRITTEN, InvalidRequest
 from lakelog.model.results import Adopted, ResultList, Run
 from lakelog.model.soft_deletes import add_soft_delete
+from lakelog.model.topic_defaults import choose_for_history
 
 if TYPE_CHECKING:
     from lakelog.model.declarations import Applied
@@ -76,6 +77,7 @@ class Lake(BaseLake):
         settings: Mapping[str, Any] | None = None,
         soft_delete: str | None = None,
         deletion_vectors: bool = False,
+        history: bool = False,
         yes: bool = False,
         replace: bool = False,
         dry_run: bool = False,
@@ -108,6 +110,8 @@ class Lake(BaseLake):
                 as in ``"deleted_at TIMESTAMP"``, the column has the time of the delete.
             deletion_vectors: Write only the changed rows of the latest and the published table. Not every Delta
                 reader supports this.
+            history: Keep every change, and publish each key's periods as a table of type 2. It stands for the
+                settings ``history.keep``, ``history.time`` and ``publish.history.table``.
             yes: Accept what the data suggests for the key, the order, the deletes and ``sync``, where they are left
                 out. Otherwise the call raises an error that shows the suggestions.
             replace: Delete the topic's records without asking, so that the next run loads the source again. The topic
@@ -147,6 +151,7 @@ class Lake(BaseLake):
             replace=replace,
             dry_run=dry_run,
             deletion_vectors=deletion_vectors,
+            history=history,
         )
         return init_topic(
             self,
@@ -165,6 +170,7 @@ class Lake(BaseLake):
             types=types,
             settings=add_soft_delete(settings, soft_delete),
             deletion_vectors=deletion_vectors,
+            history=history,
             accept=yes,
             after=join_names("after", after),
             start_over=replace,
@@ -190,6 +196,7 @@ class Lake(BaseLake):
         correct: bool | None = None,
         ignore_columns: str | Sequence[str] | None = None,
         accept_differences: bool = False,
+        history: bool = False,
         **source_options: Any,
     ) -> Adopted:
         """Create a topic from an existing Delta table, load its rows, and make that table the published table.
@@ -222,6 +229,7 @@ class Lake(BaseLake):
             ignore_columns: The columns to add to the topic's list of those that are not compared with the table, such
                 as the id of a run. ``"none"`` empties the list.
             accept_differences: Switch even if the two jobs differ, and keep the table's rows where they do.
+            history: Keep every change from now on, and publish each key's periods, as in `init`.
             source_options: The keywords of `init` for the source, such as ``delete_when``, ``after`` and ``yes``.
                 ``starting_version``, ``starting_after`` or ``starting_offsets`` states the old job's position.
                 ``replace=True`` deletes the topic, and starts again from the table's rows.
@@ -245,6 +253,9 @@ class Lake(BaseLake):
             lake.run(result.configuration)
         """
         self._context.require_session("adopt")
+        from lakelog.setup.keywords import check_types
+
+        check_types(history=history)
         config = add_soft_delete(config, soft_delete)
         if source is None:
             flags = {"trial": trial or None, "correct": correct, "accept_differences": accept_differences or None}
@@ -255,6 +266,8 @@ class Lake(BaseLake):
                     effect=NOTHING_WRITTEN,
                     fix="Name what the old job reads in source.",
                 )
+            if history:
+                config = {**choose_for_history(self._context.table.defaults()), **(config or {})}
             return super().adopt(
                 name,
                 table,
@@ -283,7 +296,15 @@ class Lake(BaseLake):
             accept_differences=accept_differences,
         )
         return adopt_with_source(
-            self, name, source, choices, options, keywords=source_options, settings=config, dry_run=dry_run
+            self,
+            name,
+            source,
+            choices,
+            options,
+            keywords=source_options,
+            settings=config,
+            history=history,
+            dry_run=dry_run,
         )
 
     @operation

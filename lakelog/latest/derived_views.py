@@ -15,12 +15,12 @@ from lakelog.errors import Damaged
 from lakelog.latest import fresh, history, history_columns, views
 from lakelog.metadata.control_rows import CONTROL_BUCKET
 from lakelog.metadata.progress import read_progress
-from lakelog.model.column_settings import select_columns
 from lakelog.model.config import HISTORY_COLUMNS, RULE_SETTINGS
 from lakelog.model.log_state import TRUNCATE
 from lakelog.model.names import quote_identifier, quote_literal, quote_schema
 from lakelog.model.table_comments import DERIVED_MARKER, describe_history_limits, is_derived_comment
 from lakelog.model.topic_log import TopicLog
+from lakelog.model.tracked_columns import list_tracked_columns
 from lakelog.storage import catalog_views, own_session, tables
 from lakelog.storage.catalog import skip_if_restricted
 
@@ -59,7 +59,7 @@ def create(log: TopicLog, *, temporary: bool = False) -> None:
 def _describe_limits(log: TopicLog, view: str) -> list[str]:
     if view != f"{log.name}_history":
         return []
-    return describe_history_limits(select_columns(log, HISTORY_COLUMNS), is_kept=log.config.flag("history.keep"))
+    return describe_history_limits(list_tracked_columns(log) or (), is_kept=log.config.flag("history.keep"))
 
 
 def drop(spark: SparkSession, topic: str, schema: str) -> None:

@@ -12,17 +12,18 @@ from typing import Any
 
 from lakelog.errors import IncompleteHistoryWarning
 from lakelog.latest import history_columns
-from lakelog.latest.delete_times import find_time_column
+from lakelog.latest.change_times import FROM_MICROS, find_time_bounds
 from lakelog.latest.fresh import TopicState, build_records_sql, build_stored_sql
 from lakelog.latest.ordering_sql import build_below_offsets_sql, build_intervals_sql
 from lakelog.latest.period_ids import build_period_id_sql
 from lakelog.latest.views import build_select_list
-from lakelog.model.column_settings import select_columns
-from lakelog.model.config import HISTORY_COLUMNS
 from lakelog.model.derived import HAS_DERIVED_VERSION
 from lakelog.model.equality import build_comparable_sql
+from lakelog.model.hints import cli_hint
 from lakelog.model.names import quote_identifier
+from lakelog.model.text import choose_hint
 from lakelog.model.topic_log import TopicLog
+from lakelog.model.tracked_columns import list_tracked_columns
 from lakelog.model.warning import warn
 
 
@@ -49,6 +50,15 @@ def warn_if_incomplete(log: TopicLog, state: TopicState) -> None:
         )
 
 
+def describe_skipped_changes(name: str) -> str:
+    """Return the warning for a file that came too late for some of its records to be appended."""
+    repeat = choose_hint("call init() again with replace=True", f"repeat the topic's {cli_hint('init')} with --replace")
+    return (
+        f"The history lacks the skipped changes of {name}. To rebuild it from the source's files in their order,"
+        f" {repeat}, and run the topic."
+    )
+
+
 def build_history_sql(
     log: TopicLog, state: TopicState, *, fresh: bool = False, where: str = "true", ordered: bool = False
 ) -> str:
@@ -73,26 +83,23 @@ def build_history_records_sql(log: TopicLog, state: TopicState, *, fresh: bool =
 
 def build_flat_intervals_sql(log: TopicLog, records: str) -> str:
     """Build the Spark query that turns the result of the query ``records`` into history rows."""
-    value_type: Any = log.types.value
-    tracked = [
-        f"{build_comparable_sql(f'value.{quote_identifier(name)}', value_type[name].dataType)} AS f{index}"
-        for index, name in enumerate(select_columns(log, HISTORY_COLUMNS))
-    ]
-    time_column = find_time_column(log)
+    bounds = find_time_bounds(log)
     intervals = build_intervals_sql(
         log.rule,
         f"({records})",
         content=build_comparable_sql("value", log.types.value),
         derived=HAS_DERIVED_VERSION,
         position="version" if log.rule.versioned else "`offset`",
-        tracked=f"struct({', '.join(tracked)})" if tracked else None,
-        times=time_column.spark_times if time_column else None,
+        tracked=_build_tracked_sql(log),
+        times=bounds.spark_times if bounds else None,
     )
     start = "valid_from"
     end = "valid_to"
-    if time_column:
-        start = f"coalesce({time_column.build_version_sql('start_micros')}, valid_from)"
-        end = f"coalesce({time_column.build_version_sql('end_micros')}, valid_to)"
+    if bounds:
+        start = bounds.build_bound_sql("start_micros", start)
+        end = bounds.build_bound_sql("end_micros", end)
+        if (open_end := history_columns.find_open_end(log, bounds)) is not None:
+            end = f"if(is_current, {FROM_MICROS[bounds.type_name].format(f'{open_end}L')}, {end})"
     values = [start, end, "is_current"]
     if history_columns.has_period_id(log.config):
         key_type = history_columns.to_delta_type(log.types.key)
@@ -100,3 +107,15 @@ def build_flat_intervals_sql(log: TopicLog, records: str) -> str:
     names = history_columns.name_period_columns(log)
     added = [f"{value} AS {quote_identifier(name)}" for value, name in zip(values, names, strict=False)]
     return f"SELECT {', '.join([*build_select_list(log.types), *added])} FROM ({intervals}) AS intervals"
+
+
+def _build_tracked_sql(log: TopicLog) -> str | None:
+    names = list_tracked_columns(log)
+    if names is None:
+        return None
+    value_type: Any = log.types.value
+    fields = [
+        f"{build_comparable_sql(f'value.{quote_identifier(name)}', value_type[name].dataType)} AS f{index}"
+        for index, name in enumerate(names)
+    ]
+    return f"struct({', '.join(fields)})" if fields else "true"

@@ -2,15 +2,16 @@
 
 from __future__ import annotations
 
+import datetime
 from typing import TYPE_CHECKING, Any, NamedTuple
 
-from lakelog.latest.delete_times import find_time_column
+from lakelog.latest.change_times import TimeBounds, find_time_bounds
 from lakelog.model import delta_types, history_settings
-from lakelog.model.column_settings import select_columns
-from lakelog.model.config import HISTORY_COLUMNS, HISTORY_TABLE, TopicConfig
+from lakelog.model.config import HISTORY_TABLE, TopicConfig
 from lakelog.model.delta_types import DeltaType, build_struct
-from lakelog.model.records import ROW_FIELDS, list_flat_columns
+from lakelog.model.records import ROW_FIELDS, as_datetime, list_flat_columns
 from lakelog.model.topic_log import TopicLog
+from lakelog.model.tracked_columns import list_tracked_columns
 
 if TYPE_CHECKING:
     from pyspark.sql.types import DataType
@@ -51,14 +52,23 @@ def has_period_id(settings: TopicConfig) -> bool:
 def find_bound_type(log: TopicLog) -> DeltaType:
     """Return the type of a period's start and end. It needs no Spark session."""
     rule = log.rule
-    if log.config.flag(history_settings.TIME):
-        time_column = find_time_column(log)
-        return DeltaType(time_column.type_name if time_column else "timestamp")
+    if (bounds := find_time_bounds(log)) and not bounds.is_struct:
+        return DeltaType(bounds.type_name)
     if rule.strategy != "column":
-        return DeltaType("timestamp" if rule.strategy == "timestamp" else "long")
+        return DeltaType("long")
     value: Any = to_delta_type(log.types.value)
     fields = [(f"v{index}", value[name].dataType) for index, name in enumerate(rule.columns)]
     return fields[0][1] if len(fields) == 1 else build_struct(fields)
+
+
+def find_open_end(log: TopicLog, bounds: TimeBounds | None) -> int | None:
+    """Return the end of a current period in microseconds, or None for NULL. A lake's default may not fit the bounds."""
+    end = history_settings.parse_open_end(log.config.text(history_settings.OPEN_END))
+    if end is None or bounds is None or bounds.is_struct:
+        return None
+    if bounds.type_name == "date":
+        end = end.replace(hour=0, minute=0, second=0, microsecond=0)
+    return (end - as_datetime(0)) // datetime.timedelta(microseconds=1)
 
 
 def list_period_fields(log: TopicLog) -> list[tuple[str, DeltaType]]:
@@ -71,7 +81,7 @@ def describe_definition(log: TopicLog) -> dict[str, Any]:
     """Return, as JSON values, what decides the periods apart from the records. If it changes, any period may."""
     return {
         "rule": log.rule.to_json(),
-        "tracked": select_columns(log, HISTORY_COLUMNS),
+        "tracked": list_tracked_columns(log),
         "time": log.config.flag(history_settings.TIME),
         "open_end": log.config.text(history_settings.OPEN_END),
         "columns": [[name, data_type.simpleString()] for name, data_type in list_period_fields(log)],

@@ -15,18 +15,18 @@ from functools import cached_property, reduce
 from typing import TYPE_CHECKING, cast
 
 from lakelog.latest import history, history_columns, ordering_sql
-from lakelog.latest.delete_times import find_time_column
+from lakelog.latest.change_times import find_time_bounds
 from lakelog.latest.fresh import TopicState
 from lakelog.latest.key_filter import MAX_KEYS, KeyFilter
 from lakelog.latest.native_scan import build_flat_fields, flatten_columns, require_latest_table
+from lakelog.latest.period_ids import compute_period_ids
 from lakelog.metadata.control_rows import CONTROL_BUCKET
 from lakelog.model import derived
-from lakelog.model.column_settings import select_columns
-from lakelog.model.config import HISTORY_COLUMNS
 from lakelog.model.delta_types import DeltaType, build_struct
 from lakelog.model.names import TableRef
 from lakelog.model.ordering import OrderingRule
 from lakelog.model.topic_log import TopicLog
+from lakelog.model.tracked_columns import list_tracked_columns
 from lakelog.model.version_headers import decode_version
 from lakelog.storage.deltars.arrow_types import evolve_array, to_arrow_type
 from lakelog.storage.deltars.row_groups import read_matching_rows
@@ -88,16 +88,14 @@ class NativeReader:
 
     def read_history(self, get_state: Callable[[], TopicState], *, fresh: bool = False) -> Rows:
         """Return the rows of `history.build_history_sql`, in order. The records are held in memory."""
-        position = "version" if self.log.rule.versioned else "offset"
-        names = list(history_columns.name_period_columns(self.log)[:3])
-
-        reader = replace(self, with_headers=self.log.rule.versioned)
+        fields = history_columns.list_period_fields(self.log)
+        if not history_columns.has_period_id(self.log.config):
+            fields.pop()
+        time_bounds = find_time_bounds(self.log)
+        reader = replace(self, with_headers=self.log.rule.versioned or time_bounds is not None)
         is_derived = HAS_DERIVED_VERSION if reader.with_headers else "false"
-        time_column = find_time_column(self.log)
 
         def read() -> Iterator[pyarrow.RecordBatch]:
-            from pyarrow import compute
-
             state = get_state()
             merged = ordering_sql.build_below_offsets_sql(state.progress.next)
             batches = list(reader._scan_records(state, merged if state.tail_starts and not fresh else "true"))
@@ -115,31 +113,54 @@ class NativeReader:
                     derived=is_derived,
                     position="number",
                     tracked=self._build_tracked_sql(),
-                    times=time_column.duckdb_times if time_column else None,
+                    times=time_bounds.duckdb_times if time_bounds else None,
                 )
                 order = f"{_build_comparable_sql('key', self._schema['key'].dataType)}, `partition`, place"
-                times = ", start_micros, end_micros" if time_column else ""
+                times = ", start_micros, end_micros" if time_bounds else ""
                 selected = f"number, valid_from, valid_to, is_current{times}"
                 shown, starts, ends, current, *micros = _run(db, f"SELECT {selected} FROM ({query}) ORDER BY {order}")
+            if not len(shown):
+                return
             rows = records.take(shown)
-            bounds = [records[position].take(numbers) for numbers in (starts, ends)]
-            if time_column:
-                bounds = [
-                    compute.coalesce(time_column.to_versions(time, version.type), version)
-                    for time, version in zip(micros, bounds, strict=True)
-                ]
-            for name, column in zip(names, (*bounds, current), strict=True):
+            position = records["version" if self.log.rule.versioned else "offset"]
+            start, end = self._to_bounds(position.take(starts), position.take(ends), micros, current)
+            columns = [start, end, current]
+            if len(fields) > len(columns):
+                columns.append(compute_period_ids(rows, self._schema["key"].dataType, start, fields[0][1]))
+            for (name, _), column in zip(fields, columns, strict=True):
                 rows = rows.append_column(name, column)
             yield from rows.to_batches()
 
-        bound = self._schema[position].dataType
-        return self._to_rows(self._schema, read, list(zip(names, (bound, bound, DeltaType("boolean")), strict=True)))
+        return self._to_rows(self._schema, read, fields)
+
+    def _to_bounds(
+        self,
+        starts: pyarrow.ChunkedArray,
+        ends: pyarrow.ChunkedArray,
+        micros: Sequence[pyarrow.ChunkedArray],
+        is_current: pyarrow.ChunkedArray,
+    ) -> tuple[pyarrow.ChunkedArray, pyarrow.ChunkedArray]:
+        """Turn the versions or offsets at which periods start and end, and their times if any, into the bounds."""
+        import pyarrow
+        from pyarrow import compute
+
+        bounds = find_time_bounds(self.log)
+        if bounds is None:
+            return starts, ends
+        start_micros, end_micros = micros
+        if (open_end := history_columns.find_open_end(self.log, bounds)) is not None:
+            end_micros = compute.if_else(is_current, pyarrow.scalar(open_end, pyarrow.int64()), end_micros)
+        time_type = to_arrow_type(DeltaType(bounds.type_name))
+        return bounds.to_bounds(start_micros, starts, time_type), bounds.to_bounds(end_micros, ends, time_type)
 
     def _build_tracked_sql(self) -> str | None:
         """Select the columns in ``history.columns`` from a value in the form of `_build_comparable_sql`."""
-        names = self._schema["value"].dataType.names
-        numbers = [names.index(name) + 1 for name in select_columns(self.log, HISTORY_COLUMNS)]
-        return f"struct_pack({', '.join(f'f{number} := value.f{number}' for number in numbers)})" if numbers else None
+        tracked = list_tracked_columns(self.log)
+        if tracked is None:
+            return None
+        numbers = [self._schema["value"].dataType.names.index(name) + 1 for name in tracked]
+        fields = ", ".join(f"f{number} := value.f{number}" for number in numbers)
+        return f"struct_pack({fields})" if fields else "true"
 
     def _overlay(self, state: TopicState) -> Iterator[pyarrow.RecordBatch]:
         """Yield the stored rows that no unmerged record supersedes, then the unmerged records that win."""

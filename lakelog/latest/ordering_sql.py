@@ -11,7 +11,7 @@ from __future__ import annotations
 
 from collections.abc import Mapping
 
-from lakelog.latest.delete_times import RecordTimes
+from lakelog.latest.change_times import RecordTimes
 from lakelog.metadata.tail import group_by_end_offset
 from lakelog.model.names import format_sql_list
 from lakelog.model.ordering import OrderingRule, build_barrier_sql
@@ -73,38 +73,40 @@ def build_intervals_sql(
 ) -> str:
     """Build the query for each key's successive values, with ``valid_from``, ``valid_to`` and ``is_current``.
 
-    A record replaces the one before it if it has the same version, as in a merge, unless it is a tombstone or its
-    version is derived. A record whose version is missing or derived is dropped if it repeats the one ranked before it.
-    A tombstone ends an interval and starts none. ``place`` orders a key's rows.
+    A record replaces the one before it if it has the same version, as in a merge, unless it is a tombstone, its
+    version is derived, or ``times`` date it later. A record whose version is missing or derived is dropped if it
+    repeats the one ranked before it. A tombstone ends an interval and starts none.
+    ``place`` orders a key's rows.
 
     Args:
         content: An expression that is equal for records with equal values.
         derived: The condition that a record has the header `model.derived.VERSION`.
         position: The expression to report as the bounds of an interval.
         tracked: An expression that has to change for a new interval to start. An interval then has its last record.
-        times: Given if versions are times. The result then has ``start_micros`` and ``end_micros``, which replace the
-            bounds unless they are NULL. See `lakelog.latest.delete_times`.
+        times: Given if the bounds are times. The result then has ``start_micros`` and ``end_micros``, which replace
+            the bounds unless they are NULL. See `lakelog.latest.change_times`.
     """
     order = ", ".join(f"{column} ASC NULLS FIRST" for column in _list_rank_columns(rule))
     in_order = f"OVER ({BY_KEY} ORDER BY {order})"
     source = _add_barriers(rule, source)
-    starts_gap = "false"
+    is_replaced = f"""version IS NOT NULL AND (version IS NOT DISTINCT FROM lead(version) {in_order})
+        AND NOT lead(tombstone OR {derived}) {in_order}"""
     if times is not None:
+        forward = f"{BY_KEY} ORDER BY {order}"
         reverse = ", ".join(f"{column} DESC NULLS LAST" for column in _list_rank_columns(rule))
-        source = times.add_effective_time(
-            source,
-            content=content,
-            derived=derived,
-            forward=f"{BY_KEY} ORDER BY {order}",
-            backward=f"{BY_KEY} ORDER BY {reverse}",
-        )
-        starts_gap = f"tombstone AND lead(effective_micros) {in_order} IS NOT NULL"
+        backward = f"{BY_KEY} ORDER BY {reverse}"
+        if rule.versioned:
+            source = times.add_effective_time(
+                source, content=content, derived=derived, forward=forward, backward=backward
+            )
+        else:
+            source = times.add_arrival_time(source, forward=forward, backward=backward)
+        is_next_dated = f"lead(effective_micros) {in_order} IS NOT NULL"
+        is_replaced += f" AND NOT ({is_next_dated} AND (tombstone OR lead(is_revision) {in_order}))"
     records = f"""
         SELECT * FROM (
             SELECT *, CASE
-                WHEN {starts_gap} THEN false
-                WHEN version IS NOT NULL AND (version IS NOT DISTINCT FROM lead(version) {in_order})
-                    AND NOT lead(tombstone OR {derived}) {in_order} THEN true
+                WHEN {is_replaced} THEN true
                 ELSE (version IS NULL OR {derived}) AND NOT tombstone AND NOT lag(tombstone, 1, true) {in_order}
                     AND ({content} IS NOT DISTINCT FROM lag({content}) {in_order}) END AS repeated
             FROM {source}

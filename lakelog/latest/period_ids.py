@@ -14,7 +14,7 @@ from collections import Counter
 from typing import TYPE_CHECKING, Any
 
 from lakelog.ingest.values.scalars import MICROS_PER_DAY
-from lakelog.latest.delete_times import TO_MICROS
+from lakelog.latest.change_times import TO_MICROS
 from lakelog.latest.ordering_sql import BY_KEY
 from lakelog.model.delta_types import DeltaType
 from lakelog.model.names import quote_identifier

@@ -11,7 +11,7 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING, Any
 
-from lakelog.latest.delete_times import FROM_MICROS, TO_MICROS
+from lakelog.latest.change_times import FROM_MICROS, TO_MICROS
 from lakelog.latest.erasure.erased import HASH_JSON_OPTIONS
 from lakelog.latest.fold import add_ranks
 from lakelog.model import derived

@@ -130,7 +130,7 @@ class SourceToken(Token):
     with a ``placement`` is a late file; any other correction replaces a reverted file. ``paths`` has the path of each
     file in the order of the entries, or a single path for all parts of a dump.
     ``repeats_file`` means that the file has grown, and starts with the rows of its previous revision.
-    ``day`` is the date in the name of a dump.
+    ``day`` is the date in the name of a dump. ``times`` has, for each of the ``paths``, when its changes happened.
     """
 
     source: str = ""
@@ -141,6 +141,7 @@ class SourceToken(Token):
     paths: tuple[str, ...] = ()
     repeats_file: bool = False
     day: datetime.date | None = None
+    times: tuple[datetime.datetime | None, ...] = ()
 
     @classmethod
     def of(

@@ -21,6 +21,8 @@ from lakelog.model.ordering import OrderingRule
 from lakelog.model.records import Types, list_flat_columns, make_nullable
 from lakelog.model.retry import Attempts
 from lakelog.model.topic_log import TopicLog
+from lakelog.model.tracked_columns import describe_untracked
+from lakelog.model.warning import log_warning
 from lakelog.model.widening import plan_type_changes
 from lakelog.snapshots import retention
 from lakelog.storage import table_properties, tables
@@ -131,7 +133,10 @@ def widen(log: TopicLog, value: DataType, *, now: int) -> None:
         # Recheck after a concurrent type change. Types change only under an intent, so this is valid for ``end``.
         plan_type_changes(_read_value_type(log), value)
         if intent := state.open_intent(log, end, CONFIGURE, arguments, now=now):
-            return complete_type_change(log, read_log_end(log), intent, now=now)
+            complete_type_change(log, read_log_end(log), intent, now=now)
+            if warning := describe_untracked(log, value):
+                log_warning("%s: %s", log.name, warning)
+            return
 
 
 def complete_type_change(log: TopicLog, end: LogEnd, intent: Intent, *, now: int) -> None:

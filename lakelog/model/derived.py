@@ -8,14 +8,18 @@
 
 `VERSION` marks a record whose version does not date a change at the source. Its value is the origin of the version.
 
-`DUMP_TIME` has the time of the dump that deleted a key or brought it back, in ISO 8601. The history uses it.
+`DUMP_TIME` has the time of the dump that a record came from, in ISO 8601, and is empty if that dump had no date.
+`CHANGE_TIME` has the time of any other change at its source: that of its commit, or the date of its file. Only the
+history uses these two.
 """
 
 from __future__ import annotations
 
 from typing import TYPE_CHECKING
 
+from lakelog.model import history_settings
 from lakelog.model.changes import TRUNCATE_HEADER
+from lakelog.model.config import TopicConfig
 from lakelog.model.records import HEADERS
 from lakelog.model.spark_functions import F
 
@@ -25,6 +29,8 @@ if TYPE_CHECKING:
 PARTIAL = "lakelog.partial"
 VERSION = "lakelog.version"
 DUMP_TIME = "lakelog.dump.time"
+CHANGE_TIME = "lakelog.change.time"
+TIME_HEADERS = (DUMP_TIME, CHANGE_TIME)
 PARTIAL_FIELDS = "columns ARRAY<STRING>, ignore_nulls BOOLEAN, routed BOOLEAN"
 # The version is that of the key's previous record; the time of a sync; or that of an unchanged row in a dump.
 INHERITED = "inherited"
@@ -52,6 +58,17 @@ def add_header(headers: Column, name: str, value: Column) -> Column:
     return F.when(value.isNull(), headers).otherwise(
         F.array_append(F.coalesce(headers, F.array().cast(HEADERS)), header)
     )
+
+
+def records_times(config: TopicConfig) -> bool:
+    """Return whether appends store when each change happened at its source, so that the history can use that."""
+    return config.flag(history_settings.KEEP) or config.flag(history_settings.TIME)
+
+
+def format_time(micros: Column) -> Column:
+    """Format microseconds since 1970 for one of the `TIME_HEADERS`, whatever the session's time zone."""
+    in_utc = F.expr("TIMESTAMP_NTZ '1970-01-01 00:00:00'") + F.expr("make_dt_interval(0, 0, 0, 0.000001)") * micros
+    return F.concat(F.replace(in_utc.cast("string"), F.lit(" "), F.lit("T")), F.lit("+00:00"))
 
 
 def remove_headers(headers: Column, *names: str) -> Column:

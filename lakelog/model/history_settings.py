@@ -12,6 +12,8 @@ OPEN_END = "history.open.end"
 # The columns that the history adds, without their leading underscores.
 PERIOD_COLUMNS = ("valid_from", "valid_to", "is_current", "period_id")
 TIME_TEXT = re.compile(r"\d{4}-\d\d-\d\d(?:[ T]\d\d:\d\d(?::\d\d(?:\.(\d{1,6}))?)?)?", re.ASCII)
+# An earlier open end would soon precede the start of new periods.
+MIN_OPEN_END_YEAR = 2038
 
 
 def parse_names(text: str) -> dict[str, str]:
@@ -44,7 +46,7 @@ def normalize_names(text: str) -> str:
 
 
 def parse_open_end(text: str) -> datetime.datetime | None:
-    """Parse a date with an optional time of day, which has no zone. Return None if the text is blank.
+    """Parse a date with an optional time of day, in UTC. Return None if the text is blank.
 
     Raises:
         ValueError: The text is something else.
@@ -58,9 +60,12 @@ def parse_open_end(text: str) -> datetime.datetime | None:
     # Before 3.11, Python reads only three or six digits of a fraction.
     padding = "0" * (6 - len(match[1])) if match[1] else ""
     try:
-        return datetime.datetime.fromisoformat(match[0] + padding)
+        end = datetime.datetime.fromisoformat(match[0] + padding)
     except ValueError:
         raise ValueError(problem) from None
+    if end.year < MIN_OPEN_END_YEAR:
+        raise ValueError(f"must be later than every change, so in {MIN_OPEN_END_YEAR} or later, such as 9999-12-31")
+    return end.replace(tzinfo=datetime.timezone.utc)
 
 
 def normalize_open_end(text: str) -> str:

@@ -9,7 +9,16 @@ from __future__ import annotations
 from collections.abc import Mapping
 from typing import Any
 
-from lakelog.model.config import AUTO_VECTORS, PUBLISHED_LAYOUT, QUARANTINE_RAW, TopicConfig, Value, parse
+from lakelog.model import history_settings
+from lakelog.model.config import (
+    AUTO_VECTORS,
+    HISTORY_TABLE,
+    PUBLISHED_LAYOUT,
+    QUARANTINE_RAW,
+    TopicConfig,
+    Value,
+    parse,
+)
 from lakelog.model.input_settings import HAZARD_POLICY
 
 PUBLISH = "publish.table"
@@ -35,6 +44,9 @@ ADOPT_WITH_SOURCE: Mapping[str, Value] = {UNKNOWN_COLUMNS: "ignore"}
 REPLICATE: Mapping[str, str] = {UNKNOWN_COLUMNS: "add", PUBLISH: "true"}
 # A replica takes rows of any size that a database sends.
 REPLICATE_OVER_JDBC: Mapping[str, str] = {MAX_MESSAGE_BYTES: str(1 << 30)}
+
+# The settings that --history stands for.
+HISTORY: Mapping[str, Value] = {history_settings.KEEP: True, history_settings.TIME: True, HISTORY_TABLE: True}
 
 # For the reference: all that each command may set, and when a value differs.
 BY_COMMAND: Mapping[str, Mapping[str, Value]] = {
@@ -71,6 +83,13 @@ def choose_for_init(
     elif has_gaps:
         settings[HAZARD_POLICY] = HAZARDS_WITH_GAPS
     return {name: value for name, value in settings.items() if name not in given}
+
+
+def choose_for_history(earlier: Mapping[str, Any]) -> dict[str, Any]:
+    """Return the `HISTORY` settings. A table that the ``earlier`` settings or defaults name stays where it is."""
+    table = str(earlier.get(HISTORY_TABLE, "")).strip()
+    is_named = table.lower() not in ("", "true", "false")
+    return {name: value for name, value in HISTORY.items() if not (is_named and name == HISTORY_TABLE)}
 
 
 def choose_limits(given: Mapping[str, Any]) -> dict[str, Any]:

@@ -19,10 +19,12 @@ from lakelog.job.config.settings import Settings
 from lakelog.model.config import ALL_VECTORS
 from lakelog.model.dependencies import Dependencies
 from lakelog.model.results.previews import TransformPreview
-from lakelog.setup import kept_options, kept_settings, lookups
+from lakelog.model.toml_tables import flatten_table
+from lakelog.model.topic_defaults import choose_for_history
+from lakelog.setup import history_setup, kept_options, kept_settings, lookups
 from lakelog.setup.init import split_names
 from lakelog.setup.preview import preview_transform
-from lakelog.setup.replacement import Replacement
+from lakelog.setup.replacement import Replacement, has_topic
 from lakelog.setup.topic_setup import Dialog, SetupRequest, derive_section
 from lakelog.sources.configured import parse_source
 from lakelog.sources.locations import correct_kind
@@ -215,6 +217,7 @@ def plan_setup(request: SetupRequest, course: Course) -> SetupPlan:
     Raises:
         InvalidRequest: The source cannot be sampled, a choice is missing, or the topic is set up differently already.
     """
+    request = _add_history(request, course.store)
     try:
         section = course.draft(request)
     except InvalidRequest as error:
@@ -251,6 +254,18 @@ def _choose_after(request: SetupRequest, course: Course) -> Sequence[str] | None
         lake = store.open_lake()
         require_known(request.topic, given, [*declared, *(lake.topics() if lake._context.is_lake() else ())])
     return given
+
+
+def _add_history(request: SetupRequest, store: Store) -> SetupRequest:
+    """Add the settings that ``--history`` stands for, and the topic's earlier ones, which those must respect."""
+    earlier = dict(flatten_table(store.existing.get("settings", {})))
+    request = replace(request, earlier_settings=earlier)
+    if not (request.history or history_setup.needs_tracked_columns(request.settings)):
+        return request
+    if (store.has_session or request.start_over) and has_topic(store.open_lake(), request.topic):
+        earlier = {**store.open_lake().topic(request.topic)._context.settings, **earlier}
+    added = choose_for_history({**store.read_defaults(), **earlier}) if request.history else {}
+    return replace(request, settings={**added, **request.settings}, earlier_settings=earlier)
 
 
 def apply_setup(plan: SetupPlan) -> None:

@@ -10,14 +10,14 @@ from pathlib import Path
 from typing import TYPE_CHECKING, Any, cast
 
 from lakelog.errors import NOTHING_WRITTEN, InvalidRequest
-from lakelog.model.config import ALL_VECTORS, AUTO_VECTORS
+from lakelog.model.config import ALL_VECTORS, AUTO_VECTORS, HISTORY_COLUMNS
 from lakelog.model.hints import name_invocation, name_option, replace_hint, spell_option, spell_options
 from lakelog.model.mapping import find_references
 from lakelog.model.records import format_ddl
 from lakelog.model.toml_tables import flatten_table
 from lakelog.model.transform import INPUT_TYPES
 from lakelog.model.widening import build_struct
-from lakelog.setup import init
+from lakelog.setup import history_setup, init
 from lakelog.setup.init import NONE, Choices
 from lakelog.setup.map_columns import propose_maps
 from lakelog.setup.mapped_sample import map_sample
@@ -49,6 +49,8 @@ class SetupRequest:
         start_over: Delete the topic if it exists.
         deletion_vectors: Use deletion vectors in the latest and the published table.
         settings: Topic settings, which replace those that ``init`` would choose.
+        history: Add the settings that keep and publish the history.
+        earlier_settings: The settings that the topic has already, if it exists.
         keeps_formats: The topic exists, so no date or number format is added to its source.
         keeps_arrival: It exists without an ordering column, so none is proposed.
         in_catalog: The lake is a catalog schema, where the topic gets views.
@@ -66,6 +68,8 @@ class SetupRequest:
     dry_run: bool
     deletion_vectors: bool
     settings: Mapping[str, Any] = field(default_factory=dict)
+    history: bool = False
+    earlier_settings: Mapping[str, Any] = field(default_factory=dict)
     keeps_formats: bool = False
     keeps_arrival: bool = False
     in_catalog: bool = False
@@ -205,12 +209,34 @@ def derive_section(
     if request.deletion_vectors:
         others = {name: value for name, value in section.get("settings", {}).items() if name != AUTO_VECTORS}
         section["settings"] = {**others, **ALL_VECTORS}
+    may_untrack = request.history or not request.keeps_formats
+    if may_untrack and history_setup.needs_tracked_columns(
+        {**defaults, **request.earlier_settings, **request.settings}
+    ):
+        section["settings"] = {**section.get("settings", {}), **_untrack_clocks(request, dialog, sample, unmapped)}
     if request.settings:
         section["settings"] = {**section.get("settings", {}), **request.settings}
     declared = open_sampler(replace(request, source_table=section["sources"][0]))
     for warning in declared.rehearse(sample, {**section, "settings": {**defaults, **section.get("settings", {})}}):
         dialog.warn(warning)
     return section
+
+
+def _untrack_clocks(
+    request: SetupRequest, dialog: Dialog, sample: Sample | DerivedTopic, unmapped: Sample | DerivedTopic
+) -> dict[str, str]:
+    """Return the setting that keeps a column from the clock from starting a period with every load."""
+    names = request.source.mapping.trace_volatile(unmapped.find_volatile() if isinstance(unmapped, Sample) else ())
+    if request.choices.sync and isinstance(sample, Sample):
+        names += history_setup.list_export_times(sample)
+    stored = None if request.adopted is None else request.adopted.topic_columns.names
+    settings = history_setup.leave_untracked(names, init.split_names(request.choices.key_columns), stored)
+    for name, value in settings.items():
+        dialog.inform(
+            f"Using {name}={value}, because a column that comes from the clock or is random would start a period for"
+            f" every row in each load. To track all columns, set {name} to *."
+        )
+    return settings
 
 
 def recall_section(request: SetupRequest, existing: Mapping[str, Any]) -> SetupRequest:
@@ -238,7 +264,8 @@ def adjust_section(existing: Mapping[str, Any], derived: Mapping[str, Any], requ
         given[INPUT_TYPES] = request.override(source)[INPUT_TYPES]
     section = {**existing, "sources": [{**source, **proposed, **given}]}
     if request.settings:
-        section["settings"] = {**dict(flatten_table(existing.get("settings", {}))), **request.settings}
+        untracked = {name: value for name, value in derived.get("settings", {}).items() if name == HISTORY_COLUMNS}
+        section["settings"] = {**dict(flatten_table(existing.get("settings", {}))), **untracked, **request.settings}
     return section
 
 

@@ -1,4 +1,4 @@
-"""Changes that arrive in order never alter what the history says about an earlier time. The queries are the guide's."""
+"""Changes that arrive in order never alter what the history says about an earlier time. The docs have the queries."""
 
 from __future__ import annotations
 
@@ -14,7 +14,7 @@ from tests.docs.pages import find_block
 
 pytestmark = pytest.mark.long
 
-GUIDE = "docs/guides/history.md"
+PAGE = "docs/reference/history.md"
 START = datetime.date(2023, 3, 1)
 DAYS = 16
 KEYS = 40
@@ -75,10 +75,10 @@ def compute_states(changes):
 
 
 def build_query(mark, view, type_name):
-    """Apply one of the guide's filters to every day at once."""
+    """Apply one of the documented filters to every day at once."""
     days = ", ".join(f"('{format_day(day)}')" for day in range(DAYS))
     point = "CAST(asked || ' 00:00:00Z' AS TIMESTAMP)" if type_name == "TIMESTAMP" else "CAST(asked AS DATE)"
-    query = find_block(GUIDE, mark).text.replace("'2026-01-15'", point).replace("*", "asked, id, tier")
+    query = find_block(PAGE, mark).text.replace("'2026-01-15'", point).replace("*", "asked, id, tier")
     return query.replace("tiers_history", f"{view}, (VALUES {days}) AS days(asked)")
 
 
@@ -119,7 +119,7 @@ def test_a_deleted_key_is_found_at_its_last_version(lake):
     topic.append([*rows, *deletes, {**rows[2], "tier": "back"}])
     topic.merge()
     for engine, point in (("spark", "named_struct('v0', 220, 'v1', 3)"), ("duckdb", "{'v0': 220, 'v1': 3}")):
-        found = lake.sql(find_block(GUIDE, "as of a version").text.replace("220", point), engine=engine).collect()
+        found = lake.sql(find_block(PAGE, "as of a version").text.replace("220", point), engine=engine).collect()
         assert sorted((row.id, row.tier) for row in found) == [(0, "a"), (1, "a"), (2, "back"), (3, "a")]
 
 

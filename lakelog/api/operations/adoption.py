@@ -25,7 +25,7 @@ from lakelog.metadata.adoption import Takeover
 from lakelog.model import config as settings
 from lakelog.model import soft_deletes, topic_defaults
 from lakelog.model.arguments import validate_settings
-from lakelog.model.column_settings import validate_column_settings, validate_flag
+from lakelog.model.column_settings import validate_column_settings, validate_flag, validate_history
 from lakelog.model.config import TopicConfig
 from lakelog.model.names import TableRef, check_topic_name
 from lakelog.model.ordering import OrderingRule
@@ -254,6 +254,7 @@ def _validate_topic(
         rule.version_type(types.value)
         validate_column_settings(effective, types.value, stored)
         validate_flag(effective, types)
+        validate_history(effective, types, stored)
     except InvalidConfig as error:
         raise InvalidConfig(
             f"{existing.table} cannot be adopted. {error.problem}",

@@ -83,6 +83,25 @@ def read_dump_time(paths: Sequence[str], day: datetime.date | None = None) -> da
     return datetime.datetime.combine(days.pop(), datetime.time(hour, minute, second), datetime.timezone.utc)
 
 
+def read_dump_times(dumps: Sequence[Sequence[str]]) -> list[datetime.datetime | None]:
+    """Apply `read_dump_time` to the paths of dumps that are in order, which can settle how to read ``02-01-2026``."""
+    matches = [OWN_NAME.search(paths[0]) if paths else None for paths in dumps]
+    days = [split_date(match[1]).days if match else {} for match in matches]
+    # A name with the year first says nothing about the others.
+    doubtful = [options for options in days if options and set(options) != {"year_first"}]
+
+    def fits(reading: str) -> bool:
+        found = [options[reading] for options in doubtful if reading in options]
+        return len(found) == len(doubtful) and found == sorted(found)
+
+    readings = list(filter(fits, READINGS))
+    times = []
+    for paths, options in zip(dumps, days, strict=True):
+        possible = {options[reading] for reading in readings if reading in options}
+        times.append(read_dump_time(paths, possible.pop() if len(possible) == 1 else None))
+    return times
+
+
 def _find_date(text: str, start: int) -> re.Match[str] | None:
     """Find a valid date by the first matching pattern of `DATES`, unless it overlaps a likelier date.
 

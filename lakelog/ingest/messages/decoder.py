@@ -18,6 +18,7 @@ from lakelog.ingest.messages.tables import format_origin
 from lakelog.ingest.messages.values import InvalidMessage, MismatchedFields, MismatchedValue
 from lakelog.model.changes import CHANGE, DELETE, SKIPPED, SNAPSHOT, SNAPSHOT_END, TOMBSTONE, TRUNCATE
 from lakelog.model.problems import MISMATCH_PREFIX, WHOLE_TABLE_PREFIX, WRONG_FIELDS_PREFIX
+from lakelog.model.records import MAX_TIMESTAMP_MS
 
 if TYPE_CHECKING:
     import pyarrow
@@ -27,7 +28,7 @@ if TYPE_CHECKING:
 # ``absent`` lists the value fields that the row lacks, and ``unavailable`` is one of them that has to be filled in.
 RECORD_FIELDS = (
     *("event", "key", "value", "absent", "unavailable"),
-    *("origin", "ms", "position", "committed_at", "logged_at", "problem", "notices"),
+    *("origin", "ms", "position", "committed_at", "logged_at", "changed_at", "problem", "notices"),
 )
 Record = tuple[Any, ...]
 EVENT, KEY, UNAVAILABLE, ORIGIN, PROBLEM, NOTICES = map(
@@ -100,7 +101,7 @@ class RecordDecoder:
                 reason = MISMATCH_PREFIX + reason
             elif isinstance(error, MismatchedFields):
                 reason = WRONG_FIELDS_PREFIX + reason
-            records = [(CHANGE, known_key, *NO_VALUE, origin, None, None, None, None, reason, None)]
+            records = [(CHANGE, known_key, *NO_VALUE, origin, None, None, None, None, None, reason, None)]
             if events and events[-1].operation == SNAPSHOT_END:
                 with contextlib.suppress(InvalidMessage):
                     self.add_event(events[-1], records)
@@ -129,17 +130,16 @@ class RecordDecoder:
             raise InvalidMessage(f"timestamp should be milliseconds since 1970 but is {str(ms)[:60]}")
         if type(committed_at) is not int or not committed_at or committed_at.bit_length() > 62:
             committed_at = None
-        origin = self._origin
-        position = event.position
-        logged_at = event.logged_at
+        changed_at = event.changed_at
+        if type(changed_at) is not int or not 0 < changed_at <= MAX_TIMESTAMP_MS:
+            changed_at = None
+        place = self._origin, ms, event.position, committed_at, event.logged_at, changed_at
         delete = self._last_delete
         self._last_delete = None
         if operation in (CHANGE, SNAPSHOT):
             key, previous_key, value, absent, unavailable = self._rows.convert_change(event)
             if previous_key is not None:
-                records.append(
-                    (DELETE, previous_key, *NO_VALUE, origin, ms, position, committed_at, logged_at, None, None)
-                )
+                records.append((DELETE, previous_key, *NO_VALUE, *place, None, None))
         elif operation == TOMBSTONE and delete is not None and self._repeats(event, *delete):
             # With Kafka's later timestamp, the tombstone would outrank a re-insert.
             records.append((DELETE, delete[1][KEY], *NO_VALUE, *delete[1][ORIGIN:NOTICES], None))
@@ -151,9 +151,7 @@ class RecordDecoder:
         if self._warnings:
             notices = "\n".join(dict.fromkeys(self._warnings))
             self._warnings.clear()
-        records.append(
-            (operation, key, value, absent, unavailable, origin, ms, position, committed_at, logged_at, None, notices)
-        )
+        records.append((operation, key, value, absent, unavailable, *place, None, notices))
         if operation == DELETE:
             self._last_delete = event, records[-1]
 

@@ -35,6 +35,7 @@ class ChangeEvent:
         timestamp: The record timestamp in milliseconds. The default is the time of the Kafka message.
         committed_at: When the source committed the change, in milliseconds. It reveals a restart of the positions, so
             set it only if they are in commit order.
+        changed_at: When the change happened at the source, in milliseconds, if that differs from ``timestamp``.
         server: The server that assigned the position, as ``NAME/ID``. A failover keeps the name and changes the id.
         logged_at: Where the change was written to the log, if that is below ``position``.
         schema: The Connect schema of ``row`` and ``previous``. Reuse the object while it does not change.
@@ -63,3 +64,4 @@ class ChangeEvent:
     subject: str | None = None
     is_insert: bool = False
     may_change_key: bool = False
+    changed_at: int | None = None

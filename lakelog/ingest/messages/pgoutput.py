@@ -25,12 +25,17 @@ RELOAD = "reload"
 END = "end"
 # The flag of a column that is part of the replica identity.
 IN_IDENTITY = 1
-COLUMNS = "relation BIGINT, position BIGINT, operation STRING, texts ARRAY<STRING>, unchanged ARRAY<INT>"
+# Those of a `Change`, and the time of its commit in microseconds since 1970.
+COLUMNS = (
+    "relation BIGINT, position BIGINT, operation STRING, texts ARRAY<STRING>, unchanged ARRAY<INT>, committed BIGINT"
+)
+# PostgreSQL counts from the year 2000.
+EPOCH_MICROS = 946_684_800_000_000
 # Stands for a large value that an update did not change. PostgreSQL leaves those out of its log.
 UNCHANGED: Any = object()
 ARRAY_PART = re.compile(r'[{},]|"((?:[^"\\]|\\.)*)"|([^{},"]+)', re.DOTALL)
 
-# The `COLUMNS` of one change. ``position`` is that of its transaction's commit.
+# The first `COLUMNS` of one change. ``position`` is that of its transaction's commit.
 Change = tuple[int, int, str, "list[str | None] | None", "list[int] | None"]
 
 
@@ -147,11 +152,15 @@ class Decoder:
 
     Args:
         layouts: The tables to decode, by their object ids. The changes of other tables are skipped.
+
+    Attributes:
+        committed: When the current transaction was committed, in microseconds since 1970.
     """
 
     def __init__(self, layouts: Mapping[int, Layout]) -> None:
         self._layouts = layouts
         self._relations: dict[int, _Relation] = {}
+        self.committed = 0
         self._position = 0
         self._end = 0
         self._messages = 0
@@ -171,7 +180,8 @@ class Decoder:
                 # The table's read reports the byte, unless the row has been corrected since.
                 return [(oid, self._position, RELOAD, None, None)]
         if kind == b"B":
-            (self._position,) = struct.unpack_from(">q", message, 1)
+            self._position, time = struct.unpack_from(">qq", message, 1)
+            self.committed = EPOCH_MICROS + time
         elif kind == b"C":
             (self._end,) = struct.unpack_from(">q", message, 10)
         elif kind == b"R":
@@ -248,10 +258,10 @@ def decode_batches(
     texts = pyarrow.list_(pyarrow.string())
     names = ("relation", "position", "operation", "texts", "unchanged")
     types = (pyarrow.int64(), pyarrow.int64(), pyarrow.string(), texts, pyarrow.list_(pyarrow.int32()))
-    row_type = pyarrow.struct(list(zip(names, types, strict=True)))
+    row_type = pyarrow.struct([*zip(names, types, strict=True), ("committed", pyarrow.int64())])
     decoder = Decoder(layouts)
     for batch in batches:
         messages = batch.column(0).to_numpy(zero_copy_only=False)
-        changes = [change for message in messages for change in decoder.decode(message)]
+        changes = [(*change, decoder.committed) for message in messages for change in decoder.decode(message)]
         yield pyarrow.RecordBatch.from_struct_array(pyarrow.array(changes, row_type))
-    yield pyarrow.RecordBatch.from_struct_array(pyarrow.array([decoder.finish()], row_type))
+    yield pyarrow.RecordBatch.from_struct_array(pyarrow.array([(*decoder.finish(), None)], row_type))

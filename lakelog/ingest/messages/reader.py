@@ -101,6 +101,7 @@ class EventReader:
                 event.position = self.format.read_named_position(event, self._position_field)
             if field := self._timestamp_field:
                 event.timestamp = read_field(event.document, field)
+                event.changed_at = None
                 if event.timestamp is None:
                     raise InvalidMessage(f"value has no {field}; check the decode option timestamp.field")
 

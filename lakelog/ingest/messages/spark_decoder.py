@@ -17,7 +17,7 @@ from lakelog.ingest.messages.options import DecodeOptions
 from lakelog.ingest.messages.shapes import Shape, convert_to_shape, merge_shapes
 from lakelog.ingest.messages.tables import TableChoice, list_tables, parse_origin
 from lakelog.ingest.messages.types import TypeCollector, collect_batches
-from lakelog.ingest.request import Request
+from lakelog.ingest.request import CHANGED_AT, Request
 from lakelog.model import changes
 from lakelog.model.changes import CHANGE, DELETE, SKIPPED, SNAPSHOT, SNAPSHOT_END, TOMBSTONE, TRUNCATE, build_header_sql
 from lakelog.model.mirroring import MirroredRanges
@@ -76,7 +76,7 @@ def decode_messages(
         value=types.value,
         absent=ArrayType(StringType()),
         **dict.fromkeys(("unavailable", "origin"), "string"),
-        **dict.fromkeys(("ms", "position", "committed_at", "logged_at"), "long"),
+        **dict.fromkeys(("ms", "position", "committed_at", "logged_at", "changed_at"), "long"),
         **dict.fromkeys(("problem", "notices", "raw"), "string"),
     )
     arrow_schema = to_arrow_schema(schema)
@@ -100,6 +100,7 @@ def decode_messages(
     rows = decoded.withColumns({"timestamp": from_ms(ms), "problem": problem}).selectExpr(
         *("src", "block", "line", "key", "value", "timestamp", "problem", "raw", "event", "notices", "unavailable"),
         *("origin", "position", "committed_at"),
+        f"changed_at * 1000 AS {CHANGED_AT}",
         f"{_build_headers_sql()} AS headers",
         f"if(committed_at IS NULL, NULL, greatest(committed_at, {read_at})) AS seen_at",
         "if(value IS NULL, NULL, coalesce(absent, array())) AS absent",

@@ -30,7 +30,7 @@ from lakelog.model.widening import widen_column
 from lakelog.recovery.revert import carried
 from lakelog.recovery.revert import evidence as finder
 from lakelog.recovery.revert.evidence import Evidence
-from lakelog.recovery.revert.kept import Kept, count_kept, mark_kept
+from lakelog.recovery.revert.kept import Kept, count_kept, mark_kept, redate_kept, takes_dump_times
 from lakelog.recovery.revert.places import LoadOrder
 from lakelog.recovery.revert.target import Target
 from lakelog.storage import frames, history, tables
@@ -175,6 +175,8 @@ def _rank_keys(log: TopicLog, state: TopicState, target: Target, evidence: Evide
             kept = count_kept(log, state.end, target, candidates)
         else:
             candidates = candidates.withColumn("kept_by", F.lit(None).cast("string"))
+        is_redated = takes_dump_times(log, state.end, target)
+        candidates = redate_kept(log, target, candidates) if is_redated else candidates
         keys = _compare(log, state, target, candidates, single_task=small)
         keys = keys.withColumn("replaces", F.col("replaces") & F.lit(not evidence.settled))
         keys = keys.withColumns({"change": F.expr(VISIBLE_CHANGE), "derived": F.expr(_build_derived_sql(log, target))})
@@ -185,6 +187,10 @@ def _rank_keys(log: TopicLog, state: TopicState, target: Target, evidence: Evide
         elif find_flag(log) is not None:
             corrections = frames.checkpoint_lazily(carried.find_corrections(log, target, candidates))
             keys = carried.correct_winners(keys, corrections)
+        if is_redated and not evidence.settled:
+            # The stored copy of a kept record gets its new header too. That is no visible change.
+            is_kept = "new.kept_by IS NOT NULL AND old.offset <=> new.offset"
+            keys = keys.withColumn("replaces", F.expr(f"replaces OR ({is_kept})"))
         keys = frames.checkpoint_lazily(_add_suspects(log, state, target, keys) if evidence.lacks_keys else keys)
 
         listed = 2 * target.records <= upsert.MAX_PREDICATE_OFFSETS
@@ -297,7 +303,7 @@ def _compare(log: TopicLog, state: TopicState, target: Target, rows: DataFrame, 
     parts = [
         rows.filter("stored").select(*KEY, F.struct("offset", "tombstone", "own").alias("old")),
         select_winners(merged, "was", "offset", "value"),
-        select_winners(merged.filter("NOT own"), "new", *ROW, "partial", "from_dump"),
+        select_winners(merged.filter("NOT own"), "new", *ROW, "partial", "from_dump", "kept_by"),
         rows.filter("NOT stored").select(*KEY, "offset", "own", "merged", "partial"),
     ]
     combined = parts[0]

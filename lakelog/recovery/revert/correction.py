@@ -18,6 +18,7 @@ from lakelog.ingest.files.file_order import format_file_path
 from lakelog.ingest.identity import expand_glob, normalize_path
 from lakelog.ingest.request import Request
 from lakelog.ingest.staging.spark import validate_records
+from lakelog.latest.history import describe_skipped_changes
 from lakelog.latest.ordering_sql import build_from_offsets_sql
 from lakelog.log import ledger
 from lakelog.log.ledger import Placement, SourceToken
@@ -26,6 +27,7 @@ from lakelog.log.stored_rows import LedgerRow
 from lakelog.metadata.log_rows import any_of
 from lakelog.metadata.tail import LogEnd
 from lakelog.model import derived
+from lakelog.model.derived import records_times
 from lakelog.model.hazards import Hazard
 from lakelog.model.input_settings import LATE_FILE
 from lakelog.model.loads import OffsetRange
@@ -259,6 +261,8 @@ def take_place(
     warnings = {sentence: counts[fate] for fate, sentence in WARNINGS.items() if fate in counts}
     if correction.placement and warnings:
         warnings = {f"{correction.paths[0]} {PLACED_EARLIER}": sum(warnings.values())}
+    if warnings and correction.is_from_source and records_times(log.config):
+        warnings[describe_skipped_changes(correction.paths[0])] = 0
     hazards = _describe_uncertain(counts[UNCERTAIN]) if UNCERTAIN in counts else ()
     kept = rows.join(fates, "row_order", "left").filter(~F.col("fate").isin(SUPERSEDED, BLENDED).eqNullSafe(True))
     if NARROWED in counts:

@@ -2,12 +2,15 @@
 
 from __future__ import annotations
 
+import datetime
 from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass
 
+from lakelog.ingest.files.name_dates import read_dump_times
 from lakelog.log import ledger
 from lakelog.log.append_conditions import WHOLE
 from lakelog.log.loads import Appends
+from lakelog.model.records import as_datetime
 
 
 @dataclass(frozen=True)
@@ -42,6 +45,13 @@ def list_dumps(appends: Appends) -> list[Dump]:
             dumps.append(Dump(batch, rows[0].content["dump"], starts, rows[0].appended_ms))
         ends |= {row.partition: row.end for row in rows}
     return sorted(dumps, key=lambda dump: (dump.appended_ms, sum(dump.starts.values()), not dump.is_empty))
+
+
+def date_dumps(appends: Appends) -> dict[str, datetime.datetime]:
+    """Return the time of each whole dump by its id: the date in its name, or else the time of its load."""
+    dumps = list_dumps(appends)
+    times = read_dump_times([dump.files for dump in dumps])
+    return {dump.id: time or as_datetime(dump.appended_ms) for dump, time in zip(dumps, times, strict=True)}
 
 
 def _list_empty_dumps(appends: Appends) -> Iterator[Dump]:

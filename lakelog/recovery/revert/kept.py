@@ -2,22 +2,26 @@
 
 A dump appends nothing for a key that it agrees with. Without the load, it would have appended that row itself. So a
 record is *kept* if it was its key's latest when a whole dump was compared, and that dump has no record of the key. It
-stays at its offset until those dumps are reverted too.
+stays at its offset until those dumps are reverted too. For the history, it takes the time of the first of them.
 """
 
 from __future__ import annotations
 
+import json
 from collections.abc import Sequence
 from dataclasses import dataclass, replace
 from typing import TYPE_CHECKING
 
+from lakelog.latest.change_times import records_dump_times
 from lakelog.latest.fold import add_ranks
 from lakelog.log.tokens import QUARANTINED
 from lakelog.metadata.tail import LogEnd
+from lakelog.model import derived
 from lakelog.model.loads import OffsetRange
 from lakelog.model.spark_functions import F
 from lakelog.model.topic_log import TopicLog
 from lakelog.quality import quarantine
+from lakelog.recovery.revert.dumps import date_dumps
 from lakelog.recovery.revert.evidence import is_compacted
 from lakelog.recovery.revert.target import Target
 from lakelog.storage import frames, tables
@@ -39,7 +43,7 @@ class Kept:
 
     Attributes:
         ranges: The ranges that have some, each with their number and the dumps that keep them.
-        places: Their ``partition`` and ``offset``, or None if there are none.
+        places: Their ``partition``, ``offset`` and ``kept_by``, or None if there are none.
     """
 
     ranges: Sequence[OffsetRange] = ()
@@ -69,6 +73,25 @@ def mark_kept(log: TopicLog, target: Target, candidates: DataFrame) -> DataFrame
     rows = _add_quarantined(log, target, rows).join(F.broadcast(_build_dumps(log, target)), "partition", "left")
     marked = rows.select(*candidates.columns, F.when(target.contains(), F.expr(FIRST_AGREEING_DUMP)).alias("kept_by"))
     return marked.unionByName(candidates.filter("stored"), allowMissingColumns=True)
+
+
+def takes_dump_times(log: TopicLog, end: LogEnd, target: Target) -> bool:
+    """Return whether the kept records are dated anew. If the load was compacted, the history has lost it anyway."""
+    is_whole = not any(is_compacted(end, part) for part in target.ranges)
+    return bool(target.later_dumps) and is_whole and records_dump_times(log)
+
+
+def redate_kept(log: TopicLog, target: Target, records: DataFrame) -> DataFrame:
+    """Give each record the time of the dump in its ``kept_by``, if any. Its timestamp and its rank stay."""
+    times = {dump: time.isoformat() for dump, time in date_dumps(target.appends).items()}
+    text = F.try_element_at(F.from_json(F.lit(json.dumps(times)), "map<string,string>"), F.col("kept_by"))
+    is_redated = text.isNotNull()
+    if log.rule.uses_create_time(log.config):
+        # Without such a header, the record's own timestamp dates it.
+        is_redated &= F.exists("headers", lambda header: header["key"].isin(*derived.TIME_HEADERS))
+    others = derived.remove_headers(F.col("headers"), *derived.TIME_HEADERS)
+    headers = F.when(is_redated, derived.add_header(others, derived.DUMP_TIME, text)).otherwise(F.col("headers"))
+    return records.withColumn("headers", headers)
 
 
 def _build_dumps(log: TopicLog, target: Target) -> DataFrame:
@@ -118,4 +141,4 @@ def count_kept(log: TopicLog, end: LogEnd, target: Target, marked: DataFrame) ->
             ranges.append(replace(part, records=sum(counts.values()), kept_by=tuple(sorted(counts))))
     if not ranges:
         return Kept()
-    return Kept(ranges, marked.filter("kept_by IS NOT NULL").select(*PLACE))
+    return Kept(ranges, marked.filter("kept_by IS NOT NULL").select(*PLACE, "kept_by"))

@@ -35,7 +35,7 @@ from lakelog.quality import quarantine
 from lakelog.recovery.revert import carried, changes
 from lakelog.recovery.revert.changes import Changes
 from lakelog.recovery.revert.entries import plan_entries
-from lakelog.recovery.revert.kept import PLACE, Kept
+from lakelog.recovery.revert.kept import PLACE, Kept, redate_kept, takes_dump_times
 from lakelog.recovery.revert.target import Target
 from lakelog.snapshots import take
 from lakelog.storage import frames, history, tables
@@ -193,7 +193,11 @@ def _update_log(
     if kept.places is not None:
         # The commit deletes whole ranges, and inserts these again.
         records = _select_records(history.read_pinned(log.spark, log.table, end.version), target)
-        rows = rows.unionByName(frames.checkpoint_lazily(records.join(kept.places, PLACE, "left_semi")))
+        if takes_dump_times(log, end, target):
+            records = redate_kept(log, target, records.join(kept.places, PLACE)).drop("kept_by")
+        else:
+            records = records.join(kept.places, PLACE, "left_semi")
+        rows = rows.unionByName(frames.checkpoint_lazily(records))
     if corrections is not None:
         corrected, rows = carried.correct_log(log, end, target, rows, corrections)
         removed += corrected

@@ -10,18 +10,21 @@ from typing import TYPE_CHECKING, Any
 
 from lakelog.errors import InvalidRequest, LakelogError, LogIncomplete, Refused, extend_message
 from lakelog.ingest.columns import fold_name, list_names
+from lakelog.ingest.files.name_dates import read_dump_time
 from lakelog.ingest.files.partitions import FileInDirectory
 from lakelog.ingest.inputs.opening import FileOptions
+from lakelog.latest.history import describe_skipped_changes
 from lakelog.log import ledger, withdrawn
 from lakelog.log.ledger import LedgerEntry, SourceToken
 from lakelog.log.loads import Appends
 from lakelog.metadata.tail import read_log_end
+from lakelog.model.derived import records_times
 from lakelog.model.hazards import Hazard, apply_policy, is_reported, locate_hazard
 from lakelog.model.input_settings import ALLOWED_HAZARDS, HAZARD_POLICY, UNSYNCED_DUMP
 from lakelog.model.mapping import DMS
 from lakelog.model.results import Appended, Taken, TakenBatch
 from lakelog.model.text import format_count
-from lakelog.model.warning import warn
+from lakelog.model.warning import log_warning, warn
 from lakelog.recovery.revert.places import LoadOrder
 from lakelog.sources.append import try_append, try_record
 from lakelog.sources.files import advice, bad_files, batches, dumps, inherited, parts
@@ -29,7 +32,7 @@ from lakelog.sources.files.contents import Contents
 from lakelog.sources.files.described import describe_files
 from lakelog.sources.files.file_rows import read_rows
 from lakelog.sources.files.listing import File, ends_line, list_changed
-from lakelog.sources.files.plan import REVERTED, Load, Plan
+from lakelog.sources.files.plan import OUTDATED, REVERTED, Load, Plan
 from lakelog.sources.files.planning.loads import plan_loads
 from lakelog.sources.files.settings import DirectorySettings
 from lakelog.sources.moved import require_unmoved
@@ -212,7 +215,18 @@ class _Loader:
         if not all(map(self._load, batches.group_loads(self.topic, self.source, loads, self.listing.contents))):
             return False
         # A copy is recorded after its original, so that no restore withdraws the original alone.
-        return not plan.obsolete or len(loads) < len(plan.loads) or self._record(plan.obsolete) is not None
+        return not plan.obsolete or len(loads) < len(plan.loads) or self._record_obsolete(plan.obsolete)
+
+    def _record_obsolete(self, entries: Sequence[LedgerEntry]) -> bool:
+        """Record copies and outdated dumps. The current rows need neither, but the history lacks such a dump."""
+        if self._record(entries) is None:
+            return False
+        outdated = dict.fromkeys(entry.delivery for entry in entries if entry.skipped.startswith(OUTDATED))
+        if outdated and records_times(self.topic.config):
+            first, *others = outdated
+            names = f"{first} and {format_count(len(others), 'other dump')}" if others else first
+            log_warning("%s: A newer dump has been loaded. %s", self.topic.name, describe_skipped_changes(names))
+        return True
 
     def _load(self, batch: Sequence[Load]) -> bool:
         """Append a batch. If the append fails, split the batch repeatedly until the bad file is alone."""
@@ -369,6 +383,9 @@ def append_batch(topic: Topic, source: DirectorySettings, batch: Sequence[Load],
     token = SourceToken.of(source.identity, listing.build_entries(batch), require_unchanged)
     token = replace(token, paths=tuple(f"{source.directory.rstrip('/')}/{load.delivery.name}" for load in batch))
     token = replace(token, repeats_file=batch[0].completes is not None, day=batch[0].day)
+    if records_times(topic.config):
+        dated = zip(token.paths, batch, strict=True)
+        token = replace(token, times=tuple(read_dump_time([path], load.day) for path, load in dated))
     if batch[0].is_correction or batch[0].placement:
         placement = batch[0].placement
         if placement is not None:

@@ -10,8 +10,10 @@ from typing import TYPE_CHECKING, NamedTuple
 
 from lakelog.api.topic import Topic
 from lakelog.ingest.columns import build_names_sql, fold_name, list_names
-from lakelog.ingest.inputs.tabular import ABSENT, CORRUPT, INTERNAL, flatten_types
+from lakelog.ingest.inputs.tabular import ABSENT, CORRUPT, EXTRA, INTERNAL, flatten_types
 from lakelog.ingest.messages import pgoutput
+from lakelog.ingest.request import CHANGED_AT
+from lakelog.model.derived import records_times
 from lakelog.model.names import quote_identifier
 from lakelog.model.results import Appended
 from lakelog.model.spark_functions import F
@@ -161,6 +163,9 @@ def append_changes(
     kept = {OPERATION: "operation"}
     if partial:
         kept[ABSENT] = f"coalesce(transform(unchanged, index -> {names}[index]), array())"
+    is_dated = records_times(topic.config)
+    if is_dated:
+        kept[EXTRA + CHANGED_AT] = "committed"
     rows = changes.selectExpr(
         *(f"{text} AS c{index}" for index, text in enumerate(texts)),
         *(f"{sql} AS {name}" for name, sql in kept.items()),
@@ -169,7 +174,7 @@ def append_changes(
     rows = _mark_deletes(rows, reader, list_names("key", topic.types.key))
     rows = following.add_nulls(topic, rows, following.list_dropped_columns(topic, reader))
     token = state.build_token(reader.source.identity)
-    result = append_few_rows(topic, rows, token, epoch) if is_few and not partial else None
+    result = append_few_rows(topic, rows, token, epoch) if is_few and not (partial or is_dated) else None
     if result is not None and result.repeated:
         return None, label
     result = result or try_append(topic, rows, token, epoch, partial=partial)

@@ -13,6 +13,7 @@ from lakelog.ingest.inputs.unordered import assign_blocks
 from lakelog.log.ledger import LedgerEntry, SourceToken
 from lakelog.log.source_positions import TableVersion
 from lakelog.model.config import LONG_MAX
+from lakelog.model.records import as_datetime
 from lakelog.model.segments import MAX_NAMED_FILES
 from lakelog.model.spark_functions import F
 from lakelog.sources.files.batches import BatchLimit
@@ -74,6 +75,7 @@ def build_token(
         source=source.identity,
         entries=(entry,),
         paths=tuple(map(source.name_version, versions)),
+        times=tuple(as_datetime(position.commits[version].ms) for version in versions),
         own_tokens=tuple(SourceToken.of(source.identity, [single]).text for single in singles),
     )
 

@@ -10,7 +10,7 @@ from collections.abc import Sequence
 from typing import TYPE_CHECKING
 
 from lakelog.api.binding.context import TopicContext
-from lakelog.checks import adopted_keys, erased_native, redelivery, revivals
+from lakelog.checks import adopted_keys, erased_native, redelivery, revivals, source_times
 from lakelog.checks.check import AppendCheck, Attempt, Checklist, Input
 from lakelog.checks.erased_records import ErasureRule
 from lakelog.checks.key_updates import flag_unknown_keys
@@ -62,6 +62,13 @@ def _build_erasure_rule(attempt: Attempt) -> ErasureRule:
     return ErasureRule(attempt.stored, attempt.end, attempt.properties, attempt.erasures)
 
 
+# Stores the time of each change for the history. The native writer does that once it knows each record's file.
+SOURCE_TIMES = AppendCheck(
+    name="source_times",
+    applies=source_times.is_wanted,
+    on_records=source_times.date_request,
+    natively=lambda attempt, records: {},
+)
 # Keeps a source's old records of erased keys out, and warns of any other record that brings such a key back.
 ERASED_KEYS = AppendCheck(
     name="erased_keys",
@@ -321,6 +328,7 @@ SPLIT_KEYS = AppendCheck(
 
 CHECKS = Checklist(
     (
+        SOURCE_TIMES,
         ERASED_KEYS,
         TIED_DELETES,
         LATE_KEYS,

@@ -16,7 +16,7 @@ from typing import Any, NoReturn, cast
 from lakelog.api.binding.context import TopicContext
 from lakelog.api.binding.lake_table import LakeTable
 from lakelog.api.operations.appending.checklist import CHECKS
-from lakelog.checks import known_keys
+from lakelog.checks import known_keys, source_times
 from lakelog.checks.check import Attempt
 from lakelog.errors import NOTHING_WRITTEN, Conflict, NotFound, TopicNotFound, build_needs_spark_error
 from lakelog.ingest.columns import list_awaited
@@ -138,6 +138,7 @@ class NativeWriter:
                     continue
                 if files:
                     batch = _add_files(batch, files)
+                    source_times.date_records(attempt, batch.rows, files.values())
                 if result := _commit(view, batch, options, attempts.retries, now):
                     return result
 

@@ -13,7 +13,7 @@ from lakelog.latest import checks
 from lakelog.maintenance import configure
 from lakelog.model import config, soft_deletes
 from lakelog.model.arguments import validate_settings
-from lakelog.model.column_settings import validate_column_settings, validate_flag
+from lakelog.model.column_settings import validate_column_settings, validate_flag, validate_history
 from lakelog.model.config import TopicConfig
 from lakelog.model.ordering import OrderingRule
 from lakelog.model.records import Types
@@ -39,6 +39,7 @@ def configure_topic(
     after, _ = config.apply_changes(stored, validate_settings(settings or {}), context.lake_defaults())
     OrderingRule.from_config(after).version_type(value_type or context.types.value)
     validate_column_settings(after, value_type or context.types.value, settings or {})
+    validate_history(after, Types(context.types.key, value_type or context.types.value), settings or {})
     if soft_deletes.SETTING in (settings or {}):
         validate_flag(after, Types(context.types.key, value_type or context.types.value))
     if target.SETTING in (settings or {}):

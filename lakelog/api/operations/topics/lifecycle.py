@@ -20,7 +20,7 @@ from lakelog.metadata import snapshot_registry
 from lakelog.metadata.tail import scan_log_end
 from lakelog.model import soft_deletes
 from lakelog.model.arguments import is_int, validate_settings
-from lakelog.model.column_settings import validate_column_settings, validate_flag
+from lakelog.model.column_settings import validate_column_settings, validate_flag, validate_history
 from lakelog.model.config import SETTINGS, TopicConfig, parse
 from lakelog.model.log_state import DELETE
 from lakelog.model.names import TableRef, check_topic_name, resolve_root
@@ -87,6 +87,7 @@ def create_topic(
     list_flat_columns(types.key, types.value)
     OrderingRule.from_config(settings).version_type(types.value)
     validate_column_settings(settings, types.value, config or {})
+    validate_history(settings, types, config or {})
     if soft_deletes.SETTING in stored:
         validate_flag(settings, types)
     target.require_separate(context.spark, context.root, name, settings.text(target.SETTING))

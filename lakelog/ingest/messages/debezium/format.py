@@ -107,6 +107,7 @@ class DebeziumFormat(MessageFormat):
             key_schema,
             envelope,
         )
+        event.changed_at = source.get("ts_ms")
         if "pos" in source:
             self._warn_of_binlog_wrap(source["pos"])
         if flattened:
@@ -219,7 +220,8 @@ class DebeziumFormat(MessageFormat):
 
 def _follow_snapshot(row: ChangeEvent, mark: Any) -> Sequence[ChangeEvent]:
     if mark == "incremental":
-        row.committed_at = None  # It has the stream's position, which is old while the connector redelivers.
+        # It has the stream's position and time, which are old while the connector redelivers.
+        row.committed_at = row.changed_at = None
     elif mark in ("last", "last_in_data_collection"):
         return row, replace(row, operation=SNAPSHOT_END, row=None, key=None)
     return (row,)

@@ -71,7 +71,7 @@ class MaxwellFormat(ToolFormat):
         # ts is the start of the statement, which is comparable only with the time at which Maxwell read a change.
         pushed = message.get("push_ts")
         if isinstance(pushed, (int, Decimal)) and 0 < pushed < 10**11:
-            event.committed_at = event.timestamp
+            event.committed_at = event.changed_at = event.timestamp
             event.timestamp = int(pushed * 1000)
         elif event.timestamp:
             event.committed_at = event.timestamp - COMMIT_MARGIN_MS

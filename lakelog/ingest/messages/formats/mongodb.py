@@ -55,7 +55,7 @@ class MongoDbFormat(ToolFormat):
         source = self.require_object(message.get("source"), "source")
         table = self.find_table(source.get("db"), None, source.get("collection"))
         event = ChangeEvent(operation, table, key=self._read_key(key), timestamp=message.get("ts_ms"))
-        millis = source.get("ts_ms")
+        millis = event.changed_at = source.get("ts_ms")
         count = source.get("ord")
         if type(millis) is int and type(count) is int and millis > 0 and count >= 0:
             event.position = self.parse_position(millis // 1000 << OPERATION_BITS | min(count, 2**OPERATION_BITS - 1))

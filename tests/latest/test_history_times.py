@@ -1,0 +1,237 @@
+"""Every source dates its changes for the history. Unless a test says otherwise, days are those of March 2023."""
+
+import datetime
+import json
+import os
+import uuid
+
+import pyarrow
+import pytest
+from deltalake import write_deltalake
+from pyarrow import parquet
+
+from lakelog import Lake
+from lakelog.ingest.files.name_dates import read_dump_times
+from lakelog.model.records import as_datetime
+from tests.latest.periods import format_bound, list_periods, read_both, to_ms
+from tests.printed import run_printed
+
+TIMES = {"history.keep": True, "history.time": True}
+REBUILD = "The history lacks the skipped changes"
+
+
+@pytest.fixture
+def here(spark, tmp_path, monkeypatch):
+    monkeypatch.chdir(tmp_path)
+    (tmp_path / "in").mkdir()
+    return tmp_path
+
+
+def write_day(folder, day, header, *lines):
+    path = folder / "in" / f"plans_2023-03-{day:02}.csv"
+    path.write_text("\n".join([header, *lines, ""]))
+    os.utime(path, ns=(to_ms(day) * 10**6,) * 2)
+    return path
+
+
+def run(cli, command):
+    result = cli(command)
+    assert result.code == 0, result
+    return result.out + result.err
+
+
+def load(lake, topic):
+    lake.run({"root": lake.root, "topics": {topic.name: {"sources": ["./in"]}}})
+
+
+@pytest.mark.long
+def test_dumps_without_an_ordering_column(spark, cli, here):
+    init = "init plans ./in --key-columns id --order-by none --sync --history --select * --select 'now() AS loaded'"
+    write_day(here, 1, "id,plan", "1,a", "2,a", "3,a")
+    write_day(here, 5, "id,plan", "1,b", "2,a", "4,a")
+    assert "history.columns=*,-loaded" in run(cli, init)
+    run(cli, "run plans")
+    topic = Lake(spark, "./lake").topic("plans")
+    assert topic.config.flag("history.keep") and topic.config.text("publish.history.table") == "true"
+    others = {2: [("a", 1, None)], 3: [("a", 1, 5)], 4: [("a", 5, None)]}
+    assert list_periods(topic) == {1: [("a", 1, 5), ("b", 5, None)], **others}
+    assert min(row["_timestamp"].year for row in read_both(topic)) > 2023
+    as_of = "SELECT plan FROM plans_history WHERE id = 1 AND _valid_from <= '2023-03-04' AND '2023-03-04' < _valid_to"
+    assert cli(["sql", as_of, "--format", "csv"]).out.split() == ["plan", "a"]
+
+    write_day(here, 3, "id,plan", "1,late", "2,a", "3,a")
+    assert f"{REBUILD} of plans_2023-03-03.csv" in run(cli, "run plans")
+    run(cli, f"{init} --replace --yes")
+    run(cli, "run plans")
+    topic = Lake(spark, "./lake").topic("plans")
+    assert list_periods(topic) == {1: [("a", 1, 3), ("late", 3, 5), ("b", 5, None)], **others}
+
+
+@pytest.mark.long
+def test_dumps_with_a_time_column_need_no_flag(spark, here, clock):
+    lake = Lake(spark, f"times_{uuid.uuid4().hex[:8]}", clock=clock)
+    spark.sql(f"CREATE SCHEMA {lake.root}")
+    value = "plan STRING, updated_at TIMESTAMP"
+    config = {"history.keep": True, "input.hazards": "ignore"}
+    topic = lake.create_topic("plans", key="id INT", value=value, order_by="updated_at", config=config)
+    first = "2023-03-01T00:00:00Z"
+
+    def sync(day, *lines):
+        clock.now += 1000
+        topic.sync(str(write_day(here, day, "id,plan,updated_at", *lines)), confirm=True)
+        topic.merge()
+
+    def read_view():
+        # This view reads the latest table's copy of each record too.
+        rows = spark.table(f"{lake.root}.plans_history").orderBy("id", "_offset").toArrow().to_pylist()
+        assert "_period_id" not in rows[0]
+        return [(row["id"], row["plan"], *map(format_bound, (row["_valid_from"], row["_valid_to"]))) for row in rows]
+
+    sync(2, f"1,a,{first}", "2,a,", f"3,a,{first}", f"4,a,{first}")
+    sync(3, f"1,a,{first}", "2,a,")
+    sync(9, f"1,b,{first}", "2,b,2023-03-07T10:00:00Z", f"4,a,{first}")
+    unaffected = [(1, "a", 1, 9), (1, "b", 9, None), (2, "a", 2, "7 10h"), (2, "b", "7 10h", None)]
+    assert read_view() == [*unaffected, (3, "a", 1, 3), (4, "a", 1, 3), (4, "a", 9, None)]
+
+    deleted = topic.deleted().select("id", "_timestamp", "_offset").collect()
+    topic.revert("plans_2023-03-03.csv")
+    assert read_view() == [*unaffected, (3, "a", 1, 9), (4, "a", 1, None)]
+    assert topic.deleted().select("id", "_timestamp", "_offset").collect() == deleted
+    assert topic.verify().ok
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("strategy", ["offset", "timestamp"])
+def test_a_revert_moves_a_kept_record_to_the_next_dump(lake, here, clock, strategy):
+    config = {**TIMES, "compaction.strategy": strategy}
+    topic = lake.create_topic("plans", key="id INT", value="plan STRING", config=config)
+    for day, lines in {1: ["1,a", "2,a"], 3: ["1,b"], 7: ["1,b"], 9: ["1,c"]}.items():
+        clock.now += 1000
+        topic.sync(str(write_day(here, day, "id,plan", *lines)))
+    topic.merge()
+    topic.revert("plans_2023-03-03.csv")
+    assert list_periods(topic) == {1: [("a", 1, 7), ("b", 7, 9), ("c", 9, None)], 2: [("a", 1, 7)]}
+    topic.revert("plans_2023-03-07.csv")
+    assert list_periods(topic) == {1: [("a", 1, 9), ("c", 9, None)], 2: [("a", 1, 9)]}
+    assert topic.verify().ok
+
+
+@pytest.mark.long
+def test_files_of_changes_in_arrival_order(spark, cli, here):
+    write_day(here, 1, "id,plan", "1,a", "2,a")
+    write_day(here, 5, "id,plan", "1,c")
+    run(cli, "init plans ./in --key-columns id --order-by none --history --file-order name --set history.columns=plan")
+    run(cli, "run plans")
+    write_day(here, 3, "id,plan", "1,b", "2,b")
+    assert REBUILD in run(cli, "run plans")
+    topic = Lake(spark, "./lake").topic("plans")
+    assert list_periods(topic) == {1: [("a", 1, 5), ("c", 5, None)], 2: [("a", 1, 3), ("b", 3, None)]}
+
+    write_day(here, 6, "id,plan,seats", "1,c,10")
+    warned = run(cli, "run plans")
+    assert "does not list the new column seats" in warned
+    topic.refresh()
+    assert list_periods(topic, "seats")[1] == [(None, 1, 5), (10, 5, None)]
+    run_printed(cli, warned, "history.columns")
+    topic.refresh()
+    assert list_periods(topic, "seats")[1] == [(None, 1, 5), (None, 5, 6), (10, 6, None)]
+
+
+@pytest.mark.long
+def test_files_with_revisions_through_both_writers(lake, here):
+    topic = lake.create_topic("plans", key="id INT", value="plan STRING, rev INT", order_by="rev", config=TIMES)
+
+    def write_parquet(day, *rows):
+        table = pyarrow.Table.from_pylist([dict(zip(("id", "plan", "rev"), row, strict=True)) for row in rows])
+        parquet.write_table(table, here / "in" / f"plans_2023-03-{day:02}.parquet")
+
+    write_parquet(1, (1, "a", 1), (2, "a", 1))
+    write_parquet(5, (1, "c", 3), (2, "a", 1))
+    load(lake, topic)
+    # Revision 2 of the first key is late, and the second key changes without a new revision.
+    named = [here / "a b+2023-03-03.csv", here / "a b+2023-03-08.csv"]
+    for path, line in zip(named, ("1,b,2", "2,b,1"), strict=True):
+        path.write_text(f"id,plan,rev\n{line}\n")
+    topic.append(list(map(str, named)))
+    assert list_periods(topic) == {1: [("a", 1, 3), ("b", 3, 5), ("c", 5, None)], 2: [("a", 1, 8), ("b", 8, None)]}
+    assert {row["_timestamp"] for row in read_both(topic)} == {as_datetime(lake.clock())}
+
+
+@pytest.mark.long
+def test_arrival_never_alters_an_earlier_period(lake):
+    topic = lake.create_topic("plans", key="id INT", value="plan STRING", config=TIMES)
+    stated = [["lakelog.change.time", "2023-03-04T00:00:00+00:00"]]
+    Lake(lake.root).topic("plans").append(
+        [
+            *({"id": 1, "plan": f"day {day}", "_timestamp": to_ms(day)} for day in (1, 5, 3, 7)),
+            {"id": 2, "plan": "loaded", "_timestamp": to_ms(20)},
+            {"id": 2, "plan": "dated", "_headers": stated},
+        ]
+    )
+    assert list_periods(topic) == {
+        1: [("day 1", 1, 5), ("day 5", 5, 5), ("day 3", 5, 7), ("day 7", 7, None)],
+        2: [("loaded", 4, 4), ("dated", 4, None)],
+    }
+
+
+@pytest.mark.long
+def test_debezium_gives_its_commit_times(lake, here):
+    def build_event(op, plan, lsn, day):
+        row = {"id": 1, "plan": plan}
+        source = {"connector": "postgresql", "db": "d", "table": "plans", "lsn": lsn, "ts_ms": to_ms(day)}
+        sides = {"before": row, "after": None} if op == "d" else {"before": None, "after": row}
+        return json.dumps({"op": op, **sides, "source": source, "ts_ms": to_ms(20)}) + "\n"
+
+    ordering = {"compaction.strategy": "header", "compaction.strategy.header": "source.position"}
+    topic = lake.create_topic("plans", key="id INT", value="plan STRING", config=TIMES | ordering)
+    events = [("c", "a", 10, 1), ("u", "b", 20, 3), ("d", "b", 30, 5), ("u", "b", 20, 3), ("c", "c", 40, 9)]
+    (here / "events_2023-03-25.ndjson").write_text("".join(build_event(*event) for event in events))
+    topic.append("events_2023-03-25.ndjson", decode="debezium", select=["*"])
+    assert list_periods(topic) == {1: [("a", 1, 3), ("b", 3, 5), ("c", 9, None)]}
+    assert {format_bound(row["_timestamp"]) for row in read_both(topic)} == {20}
+
+
+@pytest.mark.long
+def test_a_delta_table_gives_its_commit_times(spark, lake, here):
+    path = here / "source"
+
+    def date_commit(version, day):
+        os.utime(path / "_delta_log" / f"{version:020}.json", ns=(to_ms(day) * 10**6,) * 2)
+
+    def insert(version, day, key):
+        rows = pyarrow.table({"id": [key], "plan": ["a"]})
+        write_deltalake(path, rows, mode="append", configuration={"delta.enableChangeDataFeed": "true"})
+        date_commit(version, day)
+
+    insert(0, 1, 1)
+    config = lake.init("plans", path, key_columns="id", order_by="none", history=True, removed_rows="delete")
+    lake.run(config)
+    insert(1, 2, 2)
+    insert(2, 3, 3)
+    spark.sql(
+        f"MERGE INTO delta.`{path}` t USING (VALUES (1), (2) AS s(id)) s ON t.id = s.id"
+        " WHEN MATCHED AND t.id = 1 THEN UPDATE SET plan = 'b' WHEN MATCHED THEN DELETE"
+    )
+    date_commit(3, 5)
+    lake.run(config)
+    periods = {1: [("a", 1, 5), ("b", 5, None)], 2: [("a", 2, 5)], 3: [("a", 3, None)]}
+    assert list_periods(lake.topic("plans")) == periods
+
+
+@pytest.mark.long
+def test_an_adopted_table_starts_its_history(spark, lake, here):
+    write_deltalake(here / "old", pyarrow.table({"id": [1], "plan": ["a"]}))
+    lake.adopt("plans", here / "old", key_columns="id", history=True)
+    (row,) = read_both(lake.topic("plans"))
+    assert (row["_valid_from"], row["_valid_to"]) == (as_datetime(lake.clock()), None)
+    assert lake.topic("plans").config.text("publish.history.table") == "true"
+
+
+def test_the_order_of_dumps_settles_their_dates():
+    def list_days(*names):
+        return [time and time.date() for time in read_dump_times([[name] if name else [] for name in names])]
+
+    june = datetime.date(2023, 6, 1)
+    assert list_days("c_31-01-2023.csv", "", "c_01-06-2023.csv") == [datetime.date(2023, 1, 31), None, june]
+    assert list_days("c_02-05-2023.csv", "c_01-06-2023.csv")[1] == june
+    assert list_days("c_2023-06-01.csv", "c_01-07-2023.csv", "c.csv") == [june, None, None]

@@ -1,0 +1,33 @@
+"""A replica's history has the times of the commits, or without a slot those of the reads."""
+
+import datetime
+
+import pytest
+
+from lakelog import Lake
+from tests.latest.periods import read_both
+from tests.sources.databases.replicas import run
+
+pytestmark = pytest.mark.integration
+
+
+def read_clock():
+    return datetime.datetime.now(datetime.timezone.utc)
+
+
+@pytest.mark.parametrize("slot", ["--slot lakelog", ""])
+def test_periods_have_times(spark, postgres, cli, here, slot):
+    postgres.execute("CREATE TABLE plans (id int PRIMARY KEY, plan text); INSERT INTO plans VALUES (1, 'a'), (2, 'a')")
+    run(cli, f"replicate {postgres.url} --user cdc --name shop {slot} --history")
+    before = read_clock()
+    postgres.execute("UPDATE plans SET plan = 'b' WHERE id = 1")
+    between = read_clock()
+    postgres.execute("DELETE FROM plans WHERE id = 2")
+    after = read_clock()
+    run(cli, "run --all")
+    rows = {(row["id"], row["plan"]): row for row in read_both(Lake(spark, "./lake").topic("plans"))}
+    updated = rows[1, "a"]["_valid_to"]
+    deleted = rows[2, "a"]["_valid_to"]
+    assert rows[1, "a"]["_valid_from"] < before and rows[1, "b"]["_valid_from"] == updated
+    assert before < updated < between < deleted < after if slot else after < updated == deleted
+    assert rows[1, "b"]["_timestamp"] > after
