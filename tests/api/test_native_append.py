@@ -60,7 +60,9 @@ def test_tokens_and_epochs(orders, clock):
         written.version,
         {0: (4, 5)},
     )
-    clock.tick(8 * 86_400_000)
+    clock.tick(7 * 86_400_000 - 1)
+    assert orders.append([order()], token="wrong").repeated
+    clock.tick(1)
     assert orders.append([order()], token="wrong").offsets == {0: (5, 6)}
     with pytest.raises(FencedEpoch):
         orders.append([order()], epoch=0)

@@ -7,13 +7,32 @@ from typing import Any
 
 import pytest
 
-from lakelog import Lake
+from lakelog import Lake, OffsetOutOfRange
 from lakelog.compaction.tombstones import TombstoneUpdate
 from lakelog.latest.silver import REMEMBERED
 from lakelog.storage import tables
 from tests.conftest import Clock
 
 DAY = 86_400_000
+
+
+def test_delete_holds_after_its_tombstone_has_expired(lake: Lake, clock: Clock) -> None:
+    """Neither a late record brings the key back, nor a consumer that starts from before the delete."""
+    config = {"compaction.strategy": "timestamp", "delete.retention.ms": 0, "min.cleanable.dirty.ratio": 0}
+    topic = lake.create_topic("t", key="STRING", value="INT", config=config)
+    topic.append([{"key": key, "value": 1, "timestamp": 1} for key in ("ann", "bob")])
+    before_delete = topic.merge().version
+    topic.append([{"key": "ann", "tombstone": True, "timestamp": 3}])
+    topic.roll()
+    topic.clean()
+    clock.tick(1)
+    assert topic.clean().expired == 1
+
+    with pytest.raises(OffsetOutOfRange, match="no longer contains all later changes"):
+        topic.bootstrap(before_delete)
+    topic.append([{"key": "ann", "value": 2, "timestamp": 2}])
+    topic.merge()
+    assert [row["key"] for row in topic.latest().collect()] == ["bob"]
 
 
 @pytest.mark.soak

@@ -12,7 +12,7 @@ import pytest
 from pyspark.sql.types import StringType
 
 from lakelog import Lake, Topic
-from lakelog.erasure import redaction
+from lakelog.erasure import erase, redaction
 from lakelog.errors import GateFailed, InvalidRequest, OffsetOutOfRange, Refused
 from lakelog.latest.erasure import erased
 from lakelog.model.names import TableRef
@@ -20,6 +20,7 @@ from lakelog.storage import tables
 from tests.compaction.topics import DAY, append, read_people
 from tests.conftest import Clock
 from tests.job.catalogs import create_schema
+from tests.job.kills import Killed, die_after
 from tests.job.runs import run
 from tests.platforms.connect_server import connect_to
 from tests.quality.folders import rows, stock, write
@@ -257,11 +258,11 @@ def test_bootstrap_requires_merge_after_erase(lake: Lake, tmp_path: Path) -> Non
     assert topic.export(tmp_path / "out").rows == 1
 
 
-def check_bootstrap_from_before_an_erasure(lake):
+def check_bootstrap_from_before_an_erasure(lake, erase_key=Topic.erase):
     topic = lake.create_topic("people", key="STRING", value="mail STRING")
     append(topic, ann="a1", bob="b1")
     version = topic.merge().version
-    topic.erase("ann")
+    erase_key(topic, "ann")
     start = topic.bootstrap(version)
     assert [[row["key"] for row in frame.collect()] for frame in (start.rows, start.latest)] == [["bob"], ["bob"]]
 
@@ -270,8 +271,17 @@ def check_bootstrap_from_before_an_erasure(lake):
     assert {row["key"]: row["mail"] for row in topic.bootstrap().latest.collect()} == {"ann": "a2", "bob": "b1"}
 
 
-def test_new_consumer_gets_no_erased_key(lake):
-    check_bootstrap_from_before_an_erasure(lake)
+def test_new_consumer_gets_no_erased_key(lake, monkeypatch):
+    """The erasure is killed before it deletes from the log, so the next write has to finish it."""
+
+    def erase_with_a_kill(topic, key):
+        with monkeypatch.context() as patch, pytest.raises(Killed):
+            patch.setattr(erase, "_erase_from_log", die_after(erase._erase_from_log, 0))
+            topic.erase(key)
+        lake.topic(topic.name).merge()
+        assert [row["key"] for row in topic.read().collect()] == ["bob"]
+
+    check_bootstrap_from_before_an_erasure(lake, erase_with_a_kill)
 
 
 @pytest.mark.long

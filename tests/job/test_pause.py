@@ -6,6 +6,7 @@ from pathlib import Path
 
 import pyarrow
 import pytest
+from deltalake import DeltaTable
 from pyarrow import parquet
 
 from lakelog import InvalidRequest, Lake, NotFound
@@ -13,6 +14,8 @@ from lakelog.cli.console.context import CommandContext
 from lakelog.job import entry
 from lakelog.job.running import steps
 from lakelog.job.running.continuous import ContinuousRun
+from lakelog.metadata.pause import format_pause
+from lakelog.model.topic_properties import PAUSED
 from lakelog.sources.files import loading
 from tests.job.idle_lakes import WEBHOOK
 from tests.job.incidents import CHOICES, INIT, deliver
@@ -33,6 +36,14 @@ def run_elsewhere(action):
     thread = threading.Thread(target=action)
     thread.start()
     thread.join()
+
+
+def test_paused_topic_is_not_merged(stored, cli):
+    """The topic has an unmerged record, and no source that could notice the pause first."""
+    pause = {PAUSED: format_pause(REASON, stored.clock())}
+    DeltaTable("lake/orders/bronze").alter.set_table_properties(pause, raise_if_not_exists=False)
+    assert REASON in run(cli, "run orders --root ./lake").err
+    assert stored.topic("orders").status().unmerged_records == 1
 
 
 @pytest.mark.long

@@ -74,6 +74,7 @@ def test_append_requires_the_expected_offset(lake: Lake, topic: Topic) -> None:
 def test_token_deduplicates_until_it_expires(lake: Lake, topic: Topic, clock) -> None:
     first = topic.append(make_records("a", partition=0) + make_records("b", partition=1), token="day 'one'")
     topic.append(make_records("x", partition=0))
+    clock.tick(topic.config.number("producer.id.expiration.ms") - 1)
     again = lake.topic("t").append(make_records("a", partition=0) + make_records("b", partition=1), token="day 'one'")
 
     assert (again.offsets, again.version, again.batch, again.repeated) == (
@@ -84,7 +85,7 @@ def test_token_deduplicates_until_it_expires(lake: Lake, topic: Topic, clock) ->
     )
     assert topic.ends() == {0: 2, 1: 1}
 
-    clock.tick(topic.config.number("producer.id.expiration.ms"))
+    clock.tick(1)
     forgotten = topic.append(make_records("a", partition=0), token="day 'one'")
 
     assert (forgotten.repeated, forgotten.offsets) == (False, {0: (2, 3)})

@@ -109,6 +109,8 @@ def test_bootstrap_and_log_cover_all_changes(lake: Lake) -> None:
         assert table == {(0, "a"): "1", (1, "b"): "1", (0, "c"): "1"}
         assert {row["key"] for row in begin.latest.collect()} == {"a", "b", "c"}
         assert collect_records(topic.read(since=begin.position).records) == [(0, 2, "a", None), (1, 1, "b", "2")]
+    singly = [collect_records(batch.records) for batch in topic.follow(begin.position, max_records=1)]
+    assert sorted(singly) == [[(0, 2, "a", None)], [(1, 1, "b", "2")]]
     topic.merge()
     assert topic.bootstrap().position.offsets == {0: 3, 1: 2} and topic.bootstrap(early).version == early
 

@@ -151,6 +151,15 @@ def test_batches_are_atomic_and_consumers_miss_nothing(lake: Lake) -> None:
     law()
 
 
+def test_merge_ends_at_the_same_batch_in_every_partition(lake: Lake) -> None:
+    """Taken alone, partition 0 would reach the limit with the first batch, and partition 1 with the second."""
+    topic = lake.create_topic("t", key="INT", value="INT", partitions=2)
+    for partitions in ([0, 0, 0, 1], [0, 1, 1, 1]):
+        topic.append([{"key": key, "value": 0, "partition": partition} for key, partition in enumerate(partitions)])
+    merged = topic.merge(max_records=2)
+    assert (merged.to_offsets, merged.remaining) == ({0: 3, 1: 1}, 4)
+
+
 @pytest.mark.parametrize("tries", [pytest.param(1, marks=pytest.mark.long), pytest.param(8, marks=pytest.mark.soak)])
 def test_batches_are_atomic_and_consumers_miss_nothing_extended(tries: int, lake: Lake) -> None:
     """The same with more partitions, batch sizes and histories."""

@@ -1,6 +1,7 @@
 """The rows that no source has any more reach the new topic's quarantine, also through kills and changed types."""
 
 from pathlib import Path
+from types import SimpleNamespace
 
 import pyarrow
 import pytest
@@ -11,6 +12,10 @@ from lakelog.log.stored_rows import LedgerRow
 from lakelog.maintenance import create, delete
 from lakelog.model.results import RemovedInput
 from lakelog.recovery.restore.removed_inputs import Removal
+from lakelog.setup.lost_rows import Gap, find_lost_rows
+from lakelog.sources.kafka import remainder
+from lakelog.sources.kafka.source import KafkaSource
+from lakelog.sources.table import TableSource
 from tests.job.incidents import INIT, deliver
 from tests.job.kills import Killed, die_after
 from tests.printed import run_printed
@@ -91,3 +96,26 @@ def test_restore_names_an_undeclared_source_as_unchecked():
         remove("directory in", {}),
     ]
     assert check_removals(None, removals, sources=[]) == (removals, ["kafka orders"])
+
+
+@pytest.mark.parametrize(
+    ("first", "end", "is_lost"),
+    [(0, 5, True), (4, 7, True), (5, 9, False), (7, 10, True)],
+    ids=["expired", "partly expired", "on the broker", "beyond its end"],
+)
+def test_restore_counts_a_kafka_load_as_lost_unless_the_broker_has_all_of_it(monkeypatch, first, end, is_lost):
+    client = SimpleNamespace(fetch_offsets=lambda topic, earliest=False: {0: 0, 1: 5 if earliest else 9})
+    monkeypatch.setattr(remainder, "find_client", lambda source: client)
+    source = KafkaSource("orders", "127.0.0.1:9092")
+    content = {"source": source.identity, "name": f"0:0,1:{first}", "more": {"to": {"0": 0, "1": end}}}
+    entry = LedgerRow(16, 0, 0, "batch", 0, content)
+    assert source.select_expired(None, [entry]) == ([entry] if is_lost else [])
+
+
+def test_older_change_in_the_source_does_not_stand_in_for_a_row(spark, lake, tmp_path):
+    topic = lake.create_topic("orders", key="id INT", value="rev INT", order_by="rev")
+    topic.append([{"id": key, "rev": 2} for key in (1, 2, 3, 4)])
+    write_deltalake(tmp_path / "events", pyarrow.table({"id": [1, 2, 3], "rev": [1, 2, 3]}))
+    source = TableSource(str(tmp_path / "events"))
+    lost = find_lost_rows(topic.log, [Gap(0, 0, 4)], [(source, source.find_remainder(topic))])
+    assert (sorted(row["key"]["id"] for row in lost.rows.collect()), lost.is_exact) == ([1, 4], True)
