@@ -17,6 +17,8 @@ import pyspark
 VERSION = "3.9.1"
 STORE_PASSWORD = "of-the-store"
 PLAIN = "org.apache.kafka.common.security.plain.PlainLoginModule"
+# A test's broker handles few messages, so the optimizing compiler and G1's threads would only take CPU from Spark.
+JAVA_OPTIONS = ("-Xmx384m", "-XX:TieredStopAtLevel=1", "-XX:+UseSerialGC")
 JARS = Path(os.environ.get("XDG_CACHE_HOME", Path.home() / ".cache")) / "lakelog-tests" / f"kafka-{VERSION}"
 
 
@@ -123,7 +125,7 @@ ssl.keystore.password={STORE_PASSWORD}
         return f"127.0.0.1:{self.port}"
 
     def _command(self, main: str, *args: str) -> list[str]:
-        return ["java", "-Xmx384m", "-cp", f"{jars()}/*", main, *args]
+        return ["java", *JAVA_OPTIONS, "-cp", f"{jars()}/*", main, *args]
 
     def _run(self, main: str, *args: str) -> None:
         process = subprocess.run(self._command(main, *args), capture_output=True, text=True, timeout=120, check=False)
