@@ -50,6 +50,8 @@ class Table:
         self.commits = {0: make_commit(0, Kind.APPEND)}
         self.reverted = set()
         self.vacuumed = set()
+        # A copy of the topic does not list the loads up to this version.
+        self.copied_at = -1
         self.asked = []
 
     def commit(self, kind, operation="WRITE", *, remove=(), add=(), **parameters):
@@ -166,7 +168,7 @@ class _Facts:
         return Kind.APPEND if subtract(after, before) else Kind.MAINTENANCE
 
     def list_loaded(self):
-        loaded = subtract(range(self.version), self.skipped)
+        loaded = subtract(range(self.table.copied_at + 1, self.version), self.skipped)
         return [LoadedVersion(number, f"raw@v{number}", number in self.table.reverted) for number in loaded]
 
     def read_history(self):

@@ -264,6 +264,12 @@ def test_a_version_that_was_reverted_before_a_replacement_is_corrected_too():
     assert table.load("ignore", position={"skipped": {1}}).rows == [B1]
 
 
+def test_a_copy_knows_that_a_reverted_overwrite_was_not_its_last_load():
+    table = Table(A1).overwrite(A1, BAD).append(B1).overwrite(A1, BAD, B1, C1)
+    table.copied_at = 2
+    assert table.load("ignore", position={"skipped": {1}}).rows == [C1]
+
+
 def test_a_version_is_corrected_only_once():
     day = {"predicate": "day = 2"}
     table = revert_a_day().overwrite(B1, remove=[B1, BAD], **day).overwrite(B1, D1, remove=[B1], **day)

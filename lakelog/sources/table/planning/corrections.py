@@ -6,13 +6,13 @@ rows of the bad batch, so its correction must load those too. An overwrite that 
 
 from __future__ import annotations
 
-from collections.abc import Mapping, Sequence
+from collections.abc import Collection, Mapping, Sequence
 from dataclasses import dataclass
 from functools import cached_property
 from typing import NamedTuple
 
 from lakelog.errors import NotFound
-from lakelog.sources.table.commits import Commit
+from lakelog.sources.table.commits import Commit, Kind
 from lakelog.sources.table.planning.plan import Facts, LoadedVersion, Span
 from lakelog.sources.table.position import TablePosition
 from lakelog.sources.table.settings import IGNORE, TableSettings
@@ -41,7 +41,19 @@ class RevertedBatches:
         # The topic that this one has replaced may have reverted some.
         skipped = [version for version in self.position.skipped if version < self.commit.version]
         inherited = [LoadedVersion(version, self.source.name_version(version), is_reverted=True) for version in skipped]
-        return sorted([*inherited, *self.facts.list_loaded()])
+        loaded = [*inherited, *self.facts.list_loaded()]
+        if skipped:
+            loaded += self._list_unlisted(min(skipped), {item.version for item in loaded})
+        return sorted(loaded)
+
+    def _list_unlisted(self, first: int, listed: Collection[int]) -> list[LoadedVersion]:
+        """List the deliveries after ``first`` that the topic has read. A copy has their rows, but not their loads."""
+        read = range(first + 1, (self.position.taken or 0) + 1)
+        return [
+            LoadedVersion(version, self.source.name_version(version), is_reverted=False)
+            for version, commit in self._commits.items()
+            if version in read and version not in listed and commit.kind in (Kind.APPEND, Kind.REWRITE)
+        ]
 
     @cached_property
     def _commits(self) -> Mapping[int, Commit]:
