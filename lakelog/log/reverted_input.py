@@ -113,14 +113,20 @@ def read_inherited_files(properties: Mapping[str, str]) -> dict[str, list[Ledger
     }
 
 
-def build_properties(log: TopicLog, end: LogEnd, properties: Mapping[str, str]) -> dict[str, str]:
-    """Return the properties that keep all reverted input out of a log without this ledger."""
+def list_reverted_files(log: TopicLog, end: LogEnd, properties: Mapping[str, str]) -> dict[str, list[LedgerEntry]]:
+    """Return the files that are reverted, and neither corrected nor marked to load again, by source."""
     inherited = read_inherited_files(properties)
     reverted = {}
-    for source in {*inherited, *(ledger.list_sources(log) if end.epoch else ())}:
+    for source in sorted({*inherited, *(ledger.list_sources(log) if end.epoch else ())}):
         entries = {entry.name: entry for entry in inherited.get(source, ())} | ledger.read_entries(log, source)
         reverted[source] = [item for item in entries.values() if item.reverted and not (item.reload or item.more)]
-    return build_skipped_property(log, end, properties) | build_files_property(dict(sorted(reverted.items())))
+    return reverted
+
+
+def build_properties(log: TopicLog, end: LogEnd, properties: Mapping[str, str]) -> dict[str, str]:
+    """Return the properties that keep all reverted input out of a log without this ledger."""
+    files = build_files_property(list_reverted_files(log, end, properties))
+    return build_skipped_property(log, end, properties) | files
 
 
 def combine_properties(older: Mapping[str, str], newer: Mapping[str, str]) -> dict[str, str]:

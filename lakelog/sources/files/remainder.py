@@ -8,6 +8,8 @@ from typing import TYPE_CHECKING
 from lakelog.errors import NotFound
 from lakelog.log import ledger
 from lakelog.log.ledger import LedgerEntry
+from lakelog.log.reverted_input import list_reverted_files
+from lakelog.metadata.tail import scan_log_end
 from lakelog.sources.files import inherited
 from lakelog.sources.files.contents import Contents
 from lakelog.sources.files.listing import File, list_files
@@ -20,12 +22,26 @@ if TYPE_CHECKING:
 
 
 def find_remaining_files(topic: Topic, source: DirectorySettings) -> Remainder:
-    """List the loadable files of a directory, and find the reverted files among them."""
+    """List the loadable files of a directory, and the reverted files that must stay out of it.
+
+    Those include the files that are absent now, because the user may put an archive back before the next run. They
+    also include the files that were reverted in another directory, and have moved to this one.
+    """
     files = _list_loadable(source)
+    present = {file.name: file for file in files}
     known = {entry.name: entry for entry in inherited.list_unrecorded(topic, source)}
     known |= ledger.read_entries(topic.log, *source.identities)
-    reverted = [known[file.name] for file in files if _is_reverted(known.get(file.name), file)]
-    return Remainder(has_all_rows=bool(source.sync), files=files, reverted_files=reverted)
+    reverted = {
+        name: entry
+        for name, entry in known.items()
+        if entry.reverted and not entry.reload and (name not in present or _has_content(present[name], entry))
+    }
+    for entries in list_reverted_files(topic.log, scan_log_end(topic.log), topic._context.properties).values():
+        for entry in entries:
+            if entry.name not in known and entry.name in present and _has_content(present[entry.name], entry):
+                reverted[entry.name] = entry
+    reverted_files = [reverted[name] for name in sorted(reverted)]
+    return Remainder(has_all_rows=bool(source.sync), files=files, reverted_files=reverted_files)
 
 
 def _list_loadable(source: DirectorySettings) -> list[File]:
@@ -66,6 +82,5 @@ def list_overwritten(entries: Sequence[LedgerEntry], present: Sequence[File]) ->
     return [earlier for entry in entries for earlier in entry.earlier if is_lost(earlier)]
 
 
-def _is_reverted(entry: LedgerEntry | None, file: File) -> bool:
-    """Return whether a file was reverted, and has been neither corrected nor marked to load again."""
-    return entry is not None and entry.reverted and not entry.reload and Contents().hash(file) == entry.content
+def _has_content(file: File, entry: LedgerEntry) -> bool:
+    return Contents().hash(file) == entry.content
