@@ -167,6 +167,10 @@ IMPORTED = _declare("imported", _parse_words, replace=DROP, copy=DROP, export=DE
 REBUILD_PLAN = _declare("rebuilds", _parse_object, replace=DROP, copy=DROP, export=DROP, rebuild=DROP, repair=KEEP)
 # Set until a replacement has loaded its sources to their end. A copy made before that is just as incomplete.
 RELOADING = _declare("reloading", bool, replace=DERIVE, copy=KEEP, export=KEEP, rebuild=KEEP, repair=KEEP)
+# By source, the `Start` of each staging table: its version during the replacement. A repaired log is long past it.
+TABLE_STARTS = _declare(
+    "table.starts", _parse_object, replace=DERIVE, copy=KEEP, export=KEEP, rebuild=KEEP, repair=DROP
+)
 # Says that the replaced topic has handed over its quarantine table.
 HAS_REPLACED_ROWS = _declare("replaced.rows", bool, replace=DERIVE, copy=DROP, export=DROP, rebuild=DROP, repair=KEEP)
 

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import json
 from collections.abc import Iterator, Sequence
 from functools import cached_property
 from typing import TYPE_CHECKING
@@ -16,7 +17,7 @@ from lakelog.metadata.tail import scan_log_end
 from lakelog.model.hints import name_option, spell_command, spell_option
 from lakelog.model.loads import SHORT_ID_LENGTH
 from lakelog.model.text import format_count
-from lakelog.model.topic_properties import HAS_REPLACED_ROWS
+from lakelog.model.topic_properties import HAS_REPLACED_ROWS, TABLE_STARTS
 from lakelog.recovery.restore.removed_inputs import find_lost_files
 from lakelog.setup.lost_rows import LostRows, find_lost_rows, list_gaps
 from lakelog.sources.files.remainder import list_missing, list_overwritten
@@ -80,6 +81,8 @@ class LostInput:
             }
         )
         properties |= skipped_input.build_property({source.identity: item.skipped for source, item in self._remainders})
+        if starts := {source.identity: item.start for source, item in self._remainders if item.start}:
+            properties[TABLE_STARTS] = json.dumps(starts)
         if any(source.delta_table for source, _ in self._remainders):
             properties |= build_reads_property(self._topic, self._end)
         if self._rows is not None or self._inherited:
@@ -116,7 +119,11 @@ class LostInput:
             if gaps or doubts_flagged
             else None
         )
-        return lost if lost is not None and (lost.live or lost.deletes) else None
+        if lost is None or not (lost.live or lost.deletes):
+            return None
+        # A copy does not know which of its rows came from the files that are still there.
+        is_copy = any("copy_of" in row.content for row in self._appends.rows)
+        return lost._replace(is_exact=False) if is_copy and self._present else lost
 
     def _describe_files(self) -> Iterator[str]:
         if missing := self._missing_names:
@@ -191,6 +198,19 @@ class LostInput:
                         f"What you reverted is loaded again if {source} still has it: {_format_names(names)}. To keep"
                         f" it out, correct the source before the next run, or exclude it with {name_option('where')}."
                     )
+        if names := self._list_orphaned_reverts():
+            yield (
+                f"What you reverted from a source that the topic no longer has is loaded again if another source has"
+                f" it: {_format_names(names)}. If the source has only moved, correct it before the next run, or exclude"
+                f" that input with {name_option('where')}."
+            )
+
+    def _list_orphaned_reverts(self) -> list[str]:
+        """List the reverted versions and Kafka loads of the sources that the replacement does not have."""
+        identities = {identity for source, _ in self._remainders for identity in source.identities}
+        inherited = skipped_input.read_all(self._topic._context.properties)
+        by_source = [*inherited.items(), *reverted_input.list_reverted_loads(self._appends, None).items()]
+        return [name for identity, skipped in by_source if identity not in identities for name in skipped]
 
     def _list_reverted(self, source: Source) -> list[str]:
         """List the reverted versions or loads of a source without files, including those of earlier logs."""

@@ -18,11 +18,12 @@ class Remainder(NamedTuple):
     Attributes:
         has_all_rows: A first load gives the whole current table, so the source's earlier loads are not needed.
         files: Each `File` that a first load would read, or None if the source has no files.
-        reverted_files: The ledger entries of the reverted files among ``files``.
+        reverted_files: The ledger entries of the reverted files that are among ``files``, or may be put back.
         read_records: Returns the records of a first load, as the rows of a `Request` in the topic's
             types. It raises a `LakelogError` if the source cannot be read in these types.
         warnings: What else the user should know before starting over.
         skipped: The reverted input, other than files, that a replacement can keep out. See `skipped_input`.
+        start: For a staging table, the version that has the records. See `table.staging`.
     """
 
     has_all_rows: bool = False
@@ -31,3 +32,4 @@ class Remainder(NamedTuple):
     read_records: Callable[[], DataFrame] | None = None
     warnings: Sequence[str] = ()
     skipped: Mapping[str, Any] = MappingProxyType({})
+    start: Mapping[str, Any] | None = None

@@ -15,12 +15,14 @@ from lakelog.metadata.skipped_input import read_skipped
 from lakelog.metadata.tail import read_log_end
 from lakelog.model.hints import spell_option
 from lakelog.model.results import Taken, TakenBatch
+from lakelog.model.topic_properties import TABLE_STARTS
 from lakelog.sources.moved import require_unmoved
 from lakelog.sources.protocol import build_result
 from lakelog.sources.table.commits import Commit, Kind, classify_commits, needs_load
 from lakelog.sources.table.guesses import KEPT_KEYS, find_due_warning
 from lakelog.sources.table.lineage import EXTRA_HISTORY, find_earlier_read, get_table_id, is_same_table
 from lakelog.sources.table.settings import IGNORE, TableSettings
+from lakelog.sources.table.staging import Start, must_go_back
 from lakelog.storage import tables
 from lakelog.storage.session_conf import run_foreign_query
 
@@ -109,6 +111,9 @@ def find_position(topic: Topic, source: TableSettings) -> TablePosition:
         before = min(skipped) - 1
         commits = read_later_commits(topic, source, before - 1, detail["location"])
         return replace(position, versions=[before], commits=commits)
+    # After a restore or a repair, the topic's rows are no longer those that the replacement had counted on.
+    if consumed is None and not end.epoch and (commits := _read_from_start(topic, source, detail["location"])):
+        return replace(position, versions=[min(commits)], commits=commits)
     if consumed is None:
         (commit,) = map(Commit, tables.read_history(topic.spark, source.ref, 1))
         if source.pinned is not None and source.pinned < commit.version:
@@ -126,6 +131,21 @@ def find_position(topic: Topic, source: TableSettings) -> TablePosition:
         if commits[version].kind is not Kind.APPEND
     }
     return replace(position, taken=consumed, versions=versions, rewrites=rewrites, commits=commits)
+
+
+def find_start(properties: Mapping[str, str], source: TableSettings) -> Start | None:
+    """Return the version that a staging table had when the topic replaced another."""
+    stored = TABLE_STARTS.read(properties).get(source.identity)
+    return Start(**stored) if stored and source.removed_rows == IGNORE else None
+
+
+def _read_from_start(topic: Topic, source: TableSettings, location: str) -> dict[int, Commit]:
+    """Return the commits from a staging table's `Start` on, or none if the table still has that batch."""
+    start = find_start(topic._context.properties, source)
+    if start is None or tables.read_latest_version(topic.spark, source.ref) <= start.version:
+        return {}
+    commits = read_later_commits(topic, source, start.version - 1, location)
+    return commits if must_go_back(start, commits) else {}
 
 
 def read_later_commits(topic: Topic, source: TableSettings, consumed: int, location: str) -> dict[int, Commit]:

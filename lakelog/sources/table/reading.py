@@ -119,8 +119,9 @@ class VersionReader:
             return None
         if plan.rows is Rows.TABLE:
             table = facts.read_table(plan.versions[0])
-            is_first = self.position.taken is None
-            return drop_reverted_events(self.topic, self.source, self.position, table) if is_first else table
+            if self.position.taken is not None:
+                return table
+            return drop_reverted_events(self.topic, self.source, self.position, table, plan.versions[0])
         if plan.rows is Rows.APPENDED:
             rows = read_appends(self.topic.spark, self.source.ref, self.position, plan.versions, settings)
             return facts.drop_erased(rows.drop(VERSION)) if rows is not None and plan.drops_erased else rows

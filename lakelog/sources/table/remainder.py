@@ -15,7 +15,7 @@ from lakelog.log.ledger import to_entry
 from lakelog.log.loads import Appends
 from lakelog.log.source_positions import TableVersion
 from lakelog.log.stored_rows import LedgerRow
-from lakelog.metadata.skipped_input import read_skipped
+from lakelog.metadata.skipped_input import read_all, read_skipped
 from lakelog.model.hints import locate_source_option
 from lakelog.model.spark_functions import F
 from lakelog.recovery.restore.removed_inputs import Directories
@@ -24,9 +24,11 @@ from lakelog.sources.table.actions import list_added_files
 from lakelog.sources.table.commits import Commit, Kind, classify_commits, needs_load, read_commits
 from lakelog.sources.table.deliveries import describe_table, describe_versions, read_by_version
 from lakelog.sources.table.lineage import EXTRA_HISTORY, is_same_table
-from lakelog.sources.table.position import find_position
+from lakelog.sources.table.position import find_consumed_version, find_position, find_start, read_last_entry
+from lakelog.sources.table.restores import list_loaded_versions
 from lakelog.sources.table.reverted import drop_reverted_events, list_reverted_versions
 from lakelog.sources.table.settings import IGNORE, TableSettings
+from lakelog.sources.table.staging import Handover, plan_handover
 from lakelog.sources.table.versions import compare_files, read_feed
 from lakelog.storage import change_feed, history, tables
 from lakelog.storage.session_conf import run_foreign_query
@@ -43,6 +45,7 @@ RECENT_COMMITS = 20
 def find_table_remainder(topic: Topic, source: TableSettings) -> Remainder:
     """Offer the table's rows. Only a table of events, or a transform, can lose a row without deleting its key."""
     skipped, warnings = list_reverted_versions(topic, source, read_skipped(topic._context.properties, source.identity))
+    handover = Handover()
     if source.starting_version is not None:
         if _can_repeat_from(topic, source, source.starting_version):
             return Remainder(has_all_rows=True, warnings=warnings, skipped=skipped)
@@ -50,31 +53,33 @@ def find_table_remainder(topic: Topic, source: TableSettings) -> Remainder:
             f"{source} may no longer have all versions from {source.starting_version} on, which would stop the next"
             f" run. To load its current rows instead, remove {locate_source_option('starting_version')}."
         )
-    elif source.removed_rows == IGNORE and _is_overwritten(topic.spark, source):
-        warnings.append(
-            f"{source} is overwritten by its batches, and the next run reads only the batch that it has by then. Stop"
-            " the job that writes it until that run has finished, or the rows of the batches before that one are lost."
-        )
+    elif source.removed_rows == IGNORE:
+        handover = _plan_handover(topic, source, skipped)
     return Remainder(
         has_all_rows=source.removed_rows != IGNORE and source.transform is None,
         read_records=lambda: read_records(topic, source, {place["version"] for place in skipped.values()}),
-        warnings=warnings,
+        warnings=[*warnings, *handover.warnings],
         skipped=skipped,
+        start=handover.start,
     )
 
 
-def _is_overwritten(spark: SparkSession, source: TableSettings) -> bool:
-    """Return whether the last delivery has replaced all rows of the table, as in a staging table."""
+def _plan_handover(topic: Topic, source: TableSettings, skipped: Collection[str]) -> Handover:
+    """Find out whether a table of events is a staging table, and where its first read should then be."""
     try:
-        commits = read_commits(spark, source.ref, RECENT_COMMITS).values()
+        commits = list(read_commits(topic.spark, source.ref, RECENT_COMMITS).values())
     except LakelogError:
         # A source that cannot be read must not stop the replacement. The next run reports it.
-        return False
-    deliveries = [commit for commit in commits if needs_load(source, commit) and commit.kind is not Kind.METADATA]
-    if not deliveries:
-        return False
-    last = deliveries[-1]
-    return last.may_remove_rows and last.is_overwrite and not (last.is_restore or last.get_parameter("predicate"))
+        return Handover()
+    properties = topic._context.properties
+    reverted = {item.name for item in list_loaded_versions(Appends(topic.log), source) if item.is_reverted}
+    reverted.update(read_all(properties).get(source.identity, ()))
+    consumed = find_consumed_version(source, read_last_entry(topic, source))
+    if consumed is None and (start := find_start(properties, source)):
+        # The topic is itself a replacement that has not run yet.
+        consumed = start.version - 1
+    repeats_reverted = not reverted.issubset(skipped)
+    return plan_handover(topic.name, str(source), commits, consumed=consumed, repeats_reverted=repeats_reverted)
 
 
 def _can_repeat_from(topic: Topic, source: TableSettings, first: int) -> bool:

@@ -105,8 +105,10 @@ def _require_separable(topic: Topic, source: TableSettings, position: TablePosit
             raise NotFound(f"Version {version} has no readable change data feed, and reload_without_feed is not set.")
 
 
-def drop_reverted_events(topic: Topic, source: TableSettings, position: TablePosition, rows: DataFrame) -> DataFrame:
-    """Subtract the events of the skipped versions from all rows of a table of events.
+def drop_reverted_events(
+    topic: Topic, source: TableSettings, position: TablePosition, rows: DataFrame, version: int | None = None
+) -> DataFrame:
+    """Subtract the events of the skipped versions from all rows of a table of events, at ``version`` or as it is now.
 
     Raises:
         NotFound: Those events can no longer be told from the others.
@@ -114,14 +116,17 @@ def drop_reverted_events(topic: Topic, source: TableSettings, position: TablePos
     if source.removed_rows != IGNORE or not position.skipped:
         return rows
     with change_feed.translate_missing_files(source.ref):
-        return subtract_rows(rows, _read_reverted_events(topic, source, position, rows))
+        return subtract_rows(rows, _read_reverted_events(topic, source, position, rows, version))
 
 
-def _read_reverted_events(topic: Topic, source: TableSettings, position: TablePosition, table: DataFrame) -> DataFrame:
+def _read_reverted_events(
+    topic: Topic, source: TableSettings, position: TablePosition, table: DataFrame, last: int | None = None
+) -> DataFrame:
     """Return the rows that the skipped versions added, except those that may have been removed and delivered again."""
     first = min(position.skipped)
     commits = read_later_commits(topic, source, first - 1, position.detail["location"])
-    later = [commit for version, commit in commits.items() if version > first]
+    last = max(commits) if last is None else last
+    later = [commit for version, commit in commits.items() if first < version <= last]
     if any(commit.may_redefine_columns for commit in later):
         raise NotFound(f"{source} has been written again since version {first}.")
 

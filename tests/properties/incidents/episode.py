@@ -117,8 +117,8 @@ class Episode:
                 assert self.feed.name(number) in said
             for number in self.model.state.loaded & self.model.gone:
                 assert self.feed.name(number) in said
-        if source.keeps == LAST_BATCH and len(after.deliveries) > 1:
-            assert "Stop the job that writes it" in said
+        if source.keeps == LAST_BATCH:
+            assert ("Stop the job that writes it" in said) == ("What you reverted is loaded again" in said)
         if self.model.state.reverted - after.state.reverted:
             assert "What you reverted is loaded again" in said
         if advice := REQUEUE_ADVICE.search(said):

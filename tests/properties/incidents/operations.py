@@ -70,8 +70,8 @@ def pause(model, random):
 
 
 def _may_deliver(model):
-    """A replacement tells the owner of a staging table to write no batch until the next run has read the last one."""
-    return not (model.is_reloading and model.source.keeps == LAST_BATCH)
+    """A replacement that cannot keep a reverted batch out tells the owner of a staging table to stop its writer."""
+    return not (model.is_reloading and model.source.keeps == LAST_BATCH and model.state.reverted)
 
 
 def archive(model, random):

@@ -20,7 +20,7 @@ FIXED = {
     sources.DUMP_FOLDER: "load compact repair:published pause",
     sources.DELTA_EVENTS: "load revert copy replace",
     sources.DELTA_ROWS: "load revert replace",
-    sources.STAGING: "load replace",
+    sources.STAGING: "load replace load",
     sources.TRANSFORM: "load revert",
     sources.ADOPTED: "load repair:bronze replace",
     sources.KAFKA: "load archive revert replace",

@@ -1,0 +1,90 @@
+"""Keep the batch that a staging table has during ``init --replace``. No I/O.
+
+A replacement counts on its first run to load that batch again, but the table's writer may have replaced it by then.
+So the replacement records the table's version, and the first run starts there.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Mapping, Sequence
+from typing import Any, NamedTuple
+
+from lakelog.model.hints import spell_command
+from lakelog.model.text import format_count
+from lakelog.sources.table.commits import Commit, Kind
+
+# How Spark and delta-rs record a DELETE without a condition.
+NO_CONDITION = ("", "[]", '["true"]', "true")
+
+
+class Start(NamedTuple):
+    """The version that a replacement reads first, and the `Commit.fingerprint` of its commit."""
+
+    version: int
+    commit: str
+
+
+class Handover(NamedTuple):
+    """What a replacement records of a staging table, if anything, and what the user should know before it."""
+
+    start: Mapping[str, Any] | None = None
+    warnings: Sequence[str] = ()
+
+
+def _writes_whole_table(commit: Commit) -> bool:
+    return commit.is_overwrite and not (commit.is_restore or commit.get_parameter("predicate"))
+
+
+def clears_table(commit: Commit) -> bool:
+    """Return whether a commit removed all rows: by an overwrite, a TRUNCATE, or a DELETE without a condition."""
+    is_delete = commit.operation in ("DELETE", "TRUNCATE") and commit.get_parameter("predicate") in NO_CONDITION
+    return commit.may_remove_rows and (is_delete or _writes_whole_table(commit))
+
+
+def _list_deliveries(commits: Sequence[Commit]) -> list[Commit]:
+    return [commit for commit in commits if commit.kind not in (Kind.MAINTENANCE, Kind.METADATA, Kind.REMOVAL)]
+
+
+def _is_staging_table(commits: Sequence[Commit]) -> bool:
+    """Return whether the last removal has cleared the table. Its first batch can only tell by being an overwrite."""
+    if removals := [commit for commit in commits if commit.may_remove_rows]:
+        return clears_table(removals[-1])
+    deliveries = _list_deliveries(commits)
+    return bool(deliveries) and _writes_whole_table(deliveries[-1])
+
+
+def plan_handover(
+    topic: str, table: str, commits: Sequence[Commit], *, consumed: int | None, repeats_reverted: bool
+) -> Handover:
+    """Decide where the replacement of a topic starts to read a table of events.
+
+    Args:
+        commits: The table's newest commits, oldest first.
+        consumed: The last version that the topic has no need to load, if that is known.
+        repeats_reverted: Some reverted input cannot be kept out. The user is told to correct the table before the next
+            run, which must therefore read it as it is by then.
+    """
+    if not _is_staging_table(commits):
+        return Handover()
+    warnings = []
+    cleared = max((commit.version for commit in commits if clears_table(commit)), default=0)
+    deliveries = [] if consumed is None else [item for item in _list_deliveries(commits) if item.version > consumed]
+    if unread := [commit.version for commit in deliveries if commit.version < cleared]:
+        warnings.append(
+            f"{table} has had {format_count(len(unread), 'version')} that the topic has not loaded and that later"
+            f" batches have replaced, from version {unread[0]} on. The replacement does not load them either. To keep"
+            f" their rows, run `{spell_command('run', topic)}` before it."
+        )
+    if not repeats_reverted:
+        return Handover(Start(commits[-1].version, commits[-1].fingerprint)._asdict(), warnings)
+    warnings.append(
+        f"{table} is overwritten by its batches, and the next run reads only the batch that it has by then. Stop"
+        " the job that writes it until that run has finished, or the rows of the batches before that one are lost."
+    )
+    return Handover(None, warnings)
+
+
+def must_go_back(start: Start, commits: Mapping[int, Commit]) -> bool:
+    """Return whether the table, given its commits from ``start`` on, is the same one and has been cleared since."""
+    is_same = start.version in commits and commits[start.version].fingerprint == start.commit
+    return is_same and any(clears_table(commit) for version, commit in commits.items() if version > start.version)
