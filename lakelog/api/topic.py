@@ -652,15 +652,17 @@ class Topic(Discoverable):
 
         The published table is a plain Delta table with the columns of the key and value, and only the live rows. It is
         created if necessary, with the change data feed on. Rows whose values did not change are not written.
+        With ``publish.history.table``, a second commit gives that table the periods of the history.
 
         Args:
-            overwrite: Compare all rows, and discard the changes that other writers made to the table.
+            overwrite: Compare all rows, and discard the changes that other writers made to the tables.
 
         Returns:
-            The ``table``, its ``version``, and the numbers of rows ``inserted``, ``updated`` and ``deleted``.
+            The ``table``, its ``version``, and the numbers of rows ``inserted``, ``updated`` and ``deleted``. If
+            the topic publishes both tables, ``history`` has the same for the history table.
 
         Raises:
-            InvalidConfig: ``publish.table`` is not set.
+            InvalidConfig: Neither ``publish.table`` nor ``publish.history.table`` is set.
             Refused: Another writer changed the table (PUBLISHED_TABLE_CHANGED), it has rows that this topic did not
                 publish (TABLE_NOT_MANAGED), one of its constraints rejects a row (PUBLISH_REJECTED), or a key is live
                 in several partitions (DUPLICATE_KEY).

@@ -299,7 +299,7 @@ def check_native_access(settings: Settings) -> Check:
 def check_topics(settings: Settings) -> Iterator[Check]:
     """Check that the lake's tables open and have all their files. Skipped if they cannot be read without Spark."""
     from lakelog.publishing.state import read_state as read_published_state
-    from lakelog.publishing.target import locate as locate_published
+    from lakelog.publishing.target import list_published
     from lakelog.recovery.repair import damage
 
     if reason := lake_root.explain_spark_required(settings):
@@ -319,8 +319,8 @@ def check_topics(settings: Settings) -> Iterator[Check]:
                 damage.require_undamaged(damage.find_damage(None, opened.root, name).values())
                 topic = opened.topic(name)
                 topic.require_whole()
-                if (published := locate_published(topic.log)) is not None:
-                    read_published_state(topic.log, published)
+                for aimed, published in list_published(topic.log):
+                    read_published_state(aimed, published)
         except LakelogError as error:
             if error.name in (UNSUPPORTED_FEATURE, "NEEDS_SPARK"):
                 reason = "not fully checked: one of its tables needs Spark"

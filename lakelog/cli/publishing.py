@@ -21,11 +21,11 @@ def publish(
     *,
     flags: PublishFlags,
 ) -> None:
-    """Update the plain Delta table named by publish.table.
+    """Update the plain Delta tables named by publish.table and publish.history.table.
 
     Unlike run, this does not audit the rows first.
     """
-    from lakelog.publishing.target import locate
+    from lakelog.publishing.target import is_published
 
     run_on_topics(
         call,
@@ -35,7 +35,7 @@ def publish(
         print_published,
         activity="publishing",
         json_key="published",
-        select=lambda target: locate(target.log) is not None,
+        select=lambda target: is_published(target.log),
     )
 
 

@@ -7,7 +7,7 @@ erasure. The remaining steps are idempotent:
 2. Copy the named snapshots that contain the key to separate tables without it.
 3. Fence silver, so that no merge that saw the key can commit, and delete the key from it.
 4. Record in the log state that records will be missing, and delete them.
-5. Delete the key from the published table and the quarantine, and redact verdicts and run reports (`redaction`).
+5. Delete the key from the published tables and the quarantine, and redact verdicts and run reports (`redaction`).
 6. Rewrite the files in which deletion vectors only hide those rows, and close the intent.
 
 Old data files remain until their retention ends; see `receipt` and `completion`.
@@ -36,7 +36,7 @@ from lakelog.model.retry import MAX_ATTEMPTS, Attempts
 from lakelog.model.spark_functions import F
 from lakelog.model.topic_log import TopicLog
 from lakelog.model.warning import log_warning
-from lakelog.publishing.target import locate as locate_published
+from lakelog.publishing.target import list_published
 from lakelog.quality import quarantine
 from lakelog.quality.retention import redact_closed
 from lakelog.snapshots import time_travel
@@ -172,11 +172,12 @@ def _erase_from_log(log: TopicLog, target: KeyDigests, intent: Intent, *, now: i
 
 
 def _erase_from_published(log: TopicLog, target: KeyDigests, intent: Intent) -> None:
-    """Delete the key from the published table. It is the user's, so a fault in it must not keep the intent open."""
-    try:
-        published.delete_keys(log, target.digests, intent)
-    except LakelogError as error:
-        log_warning("%s: the key stays in the published table for now: %s", log.name, error)
+    """Delete the key from the published tables. They are the user's, so a fault must not keep the intent open."""
+    for aimed, _ in list_published(log):
+        try:
+            published.delete_keys(aimed, target.digests, intent)
+        except LakelogError as error:
+            log_warning("%s: the key stays in the %s for now: %s", log.name, aimed.target.noun, error)
 
 
 def _erase_from_other_tables(log: TopicLog, target: KeyDigests, intent: Intent) -> None:
@@ -210,7 +211,7 @@ def _erase_from_other_tables(log: TopicLog, target: KeyDigests, intent: Intent) 
 def find_restrictions(log: TopicLog) -> list[str]:
     """Return the reasons why the catalog will not let this session remove a key from the files. Writes nothing."""
     skipped: list[str] = []
-    for table in filter(None, (log.table, locate_published(log))):
+    for table in (log.table, *(table for _, table in list_published(log))):
         if catalog.CATALOG_MANAGED in (table_properties.read(log.spark, table) or {}):
             with catalog.skip_if_restricted(skipped), tables.translate_errors(table):
                 log.spark.sql(f"VACUUM {table.sql()} DRY RUN").collect()

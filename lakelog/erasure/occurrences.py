@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections.abc import Mapping
 from dataclasses import dataclass
 
 from lakelog.erasure import published, redaction
@@ -12,7 +13,7 @@ from lakelog.metadata.tail import read_log_end
 from lakelog.model.names import TableRef
 from lakelog.model.spark_functions import F
 from lakelog.model.topic_log import TopicLog
-from lakelog.publishing.ownership import find_owned
+from lakelog.publishing.ownership import list_owned
 from lakelog.quality import quarantine
 from lakelog.quality.selection import has_unknown_key
 from lakelog.snapshots import take, time_travel
@@ -34,7 +35,7 @@ class KeyOccurrences:
         snapshots: the names or ids of the snapshots that must be copied without the key.
         copies: the existing separate tables of those snapshots.
         unread: the number of quarantine rows whose key is unknown.
-        published: the number of rows in the published table, or None if the topic has none.
+        published: the number of rows in each of the topic's published tables, by its name in reports.
     """
 
     keys: int
@@ -47,12 +48,12 @@ class KeyOccurrences:
     snapshots: tuple[str, ...]
     copies: tuple[str, ...]
     unread: int
-    published: int | None = None
+    published: Mapping[str, int]
 
     @property
     def in_tables(self) -> bool:
         """Whether the key has records or rows, as opposed to only being quoted in verdicts and reports."""
-        return bool(self.records or self.silver or self.quarantine or self.snapshots or self.published)
+        return bool(self.records or self.silver or self.quarantine or self.snapshots or any(self.published.values()))
 
 
 def find_occurrences(log: TopicLog, target: KeyDigests) -> KeyOccurrences:
@@ -75,7 +76,6 @@ def find_occurrences(log: TopicLog, target: KeyDigests) -> KeyOccurrences:
         time_travel.require_readable(log, entry)
     names = tuple(sorted(entry.name or entry.id.text for entry in snapshots))
     copies = tuple(sorted({entry.copy for entry in snapshots if entry.copy is not None}))
-    owned = find_owned(log)
     return KeyOccurrences(
         **counts,
         verdicts=len(redactions.verdicts),
@@ -83,7 +83,10 @@ def find_occurrences(log: TopicLog, target: KeyDigests) -> KeyOccurrences:
         snapshots=names,
         copies=copies,
         unread=unread,
-        published=None if owned is None else published.count_rows(log, owned, target.digests),
+        published={
+            aimed.target.directory: published.count_rows(aimed, table, target.digests)
+            for aimed, table in list_owned(log)
+        },
     )
 
 

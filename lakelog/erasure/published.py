@@ -1,6 +1,7 @@
-"""Erase a key from a topic's published table, and search that table's old files and change files for it.
+"""Erase a key from a topic's published tables, and search their old files and change files for it.
 
-Only the key is deleted. Nothing else is published, because the latest table may have failed its audit.
+Only the key is deleted, with all its periods. Nothing else is published, because the latest table may have failed its
+audit. Except for `purge`, the functions work on the table of ``log.target``.
 """
 
 from __future__ import annotations
@@ -82,7 +83,7 @@ def describe_unreached(log: TopicLog) -> list[Holder]:
     other = None if table is None else ownership.find_other_lake(log, table, read_state(log, table))
     if other is None:
         return []
-    place = f"the published table {table}, which belongs to the lake at {other.root}: not searched"
+    place = f"the {log.target.noun} {table}, which belongs to the lake at {other.root}: not searched"
     return [Holder(place, None, None, "Erase the key in that lake. After a move, publish, and run erase again.")]
 
 
@@ -92,7 +93,7 @@ def describe_former(log: TopicLog, digests: Collection[str]) -> list[Holder]:
 
     held = []
     for table in ownership.list_former_tables(log):
-        place = f"the former published table {table}"
+        place = f"the former {log.target.noun} {table}"
         try:
             if count_rows(log, table, digests):
                 held.append(Holder(place, None, None, "Drop that table, or delete the rows there and run VACUUM."))
@@ -104,9 +105,8 @@ def describe_former(log: TopicLog, digests: Collection[str]) -> list[Holder]:
 
 def purge(log: TopicLog) -> list[str]:
     """Rewrite the files in which deletion vectors hide rows, and vacuum. Return what the catalog did not allow."""
-    table = ownership.find_owned(log)
     skipped = list[str]()
-    if table is not None:
+    for _, table in ownership.list_owned(log):
         with skip_if_restricted(skipped):
             purge_deleted_rows(log.spark, table)
         with skip_if_restricted(skipped):

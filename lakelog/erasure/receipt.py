@@ -21,6 +21,7 @@ from lakelog.metadata import snapshot_registry
 from lakelog.model.names import TableRef
 from lakelog.model.records import as_datetime
 from lakelog.model.results import Erased, Holder
+from lakelog.model.targets import TARGETS
 from lakelog.model.topic_log import TopicLog
 from lakelog.model.widening import build_struct
 from lakelog.publishing.ownership import find_owned
@@ -134,9 +135,8 @@ def build_receipt(
         "verdicts": occurrences.verdicts,
         "runs": occurrences.runs,
         "exports": in_exports.rows,
+        **occurrences.published,
     }
-    if occurrences.published is not None:
-        removed["published"] = occurrences.published
     places = Places(now)
     if erasures and not (dry_run and occurrences.in_tables):
         at = erasures[-1].at
@@ -167,7 +167,7 @@ def describe_restrictions(skipped: Sequence[str]) -> list[Holder]:
 
 
 def find_places(log: TopicLog, search: Search, *, now: int) -> Places:
-    """Search the files and snapshots of a topic, its published table and the lake's reports."""
+    """Search the files and snapshots of a topic, its published tables and the lake's reports."""
     target = search.target
     topic_tables = list_data_tables(log)
     copies = list_topic_copies(log)
@@ -198,15 +198,18 @@ def find_places(log: TopicLog, search: Search, *, now: int) -> Places:
         add_data(f"old files of {table}", data, files.get(name), ": readable by time travel")
         if has_keys_in_commits(log, table):
             add_commits(table, commit_log, commits.get(name))
-    if (owned := find_owned(log)) is None:
-        places.held += published.describe_unreached(log)
-    else:
-        data, commit_log = published.describe_files(log, owned)
-        if published.count_rows(log, owned, target.digests):
-            places.held.append(Holder(f"the published table {owned}", None, None, PUBLISHED_REMEDY))
-        add_data(f"old files and change files of {owned}", data, published.count_files(log, owned, target.digests))
-        add_commits(owned, commit_log, None)
-    places.held += published.describe_former(log, target.digests)
+    for aimed in map(log.aim_at, TARGETS):
+        if (owned := find_owned(aimed)) is None:
+            places.held += published.describe_unreached(aimed)
+        else:
+            data, commit_log = published.describe_files(aimed, owned)
+            if published.count_rows(aimed, owned, target.digests):
+                places.held.append(Holder(f"the {aimed.target.noun} {owned}", None, None, PUBLISHED_REMEDY))
+            add_data(
+                f"old files and change files of {owned}", data, published.count_files(aimed, owned, target.digests)
+            )
+            add_commits(owned, commit_log, None)
+        places.held += published.describe_former(aimed, target.digests)
     places.held += [
         Holder(f"the table {table}, a copy of a snapshot", files.get(name, commits.get(name)), None, COPIES_REMEDY)
         for name, table in copies.items()

@@ -29,7 +29,7 @@ from lakelog.model.topic_log import TopicLog
 from lakelog.model.topic_properties import CHOSEN_RETENTION
 from lakelog.model.warning import log_warning
 from lakelog.publishing.expiry import renew_cursor
-from lakelog.publishing.ownership import find_owned
+from lakelog.publishing.ownership import list_owned
 from lakelog.publishing.vacuum import vacuum_published
 from lakelog.snapshots import retention, time_travel
 from lakelog.storage import filesystem, history, table_properties, tables
@@ -66,14 +66,14 @@ def maintain(log: TopicLog, end: LogEnd, expired: Sequence[str], *, now: int) ->
         compacted["bronze"] = _optimize_log(log, end, closed=True)
     with skip_if_restricted(skipped):
         compacted["silver"] = _optimize_silver(log)
-    published = find_owned(log)
-    if published is not None:
+    published = list_owned(log)
+    for aimed, table in published:
         with skip_if_restricted(skipped):
-            compacted["published"] = cluster_published_table(log, published)
+            compacted[aimed.target.directory] = cluster_published_table(aimed, table)
     promoted = promote(log, now=now)
     retention.apply_retention(log, log.config, now=now)
     with skip_if_restricted(skipped), contextlib.suppress(Conflict):
-        _shorten_busy_history(log, end, published)
+        _shorten_busy_history(log, end, [table for _, table in published])
     dropped = drop_unused_copies(log)
     topic_tables = [log.table, log.silver]
     vacuumed = []
@@ -83,11 +83,11 @@ def maintain(log: TopicLog, end: LogEnd, expired: Sequence[str], *, now: int) ->
         with skip_if_restricted(skipped):
             history.vacuum(log.spark, table, user_metadata=_build_commit_metadata(end) if table == log.table else None)
             vacuumed.append(str(table))
-    if published is not None:
+    for aimed, table in published:
         with skip_if_restricted(skipped):
-            vacuum_published(log.spark, published)
-            vacuumed.append(str(published))
-        renew_cursor(log, published)
+            vacuum_published(log.spark, table)
+            vacuumed.append(str(table))
+        renew_cursor(aimed, table)
     with skip_if_restricted(skipped):
         compacted |= _compact_system_tables(log)
         _vacuum_runs(log)
@@ -146,7 +146,7 @@ def _vacuum_runs(log: TopicLog) -> None:
                 history.vacuum(log.spark, table)
 
 
-def _shorten_busy_history(log: TopicLog, end: LogEnd, published: TableRef | None) -> None:
+def _shorten_busy_history(log: TopicLog, end: LogEnd, published: Sequence[TableRef]) -> None:
     """Keep a week of a busy log's and published table's versions, or ``snapshot.retention.ms`` if that is shorter.
 
     Snapshots and time travel read versions of the latest table, whose retention this leaves alone.
@@ -157,7 +157,7 @@ def _shorten_busy_history(log: TopicLog, end: LogEnd, published: TableRef | None
     days = max(1, -(-min(silver.compute_retention(log.config), DATA_RETENTION_MS) // retention.DAY_MS))
     interval = f"interval {days} days"
     chosen = (table_properties.read(log.spark, log.table) or {}).get(CHOSEN_RETENTION)
-    for table in filter(None, (published, log.table)):
+    for table in (*published, log.table):
         stored = table_properties.read(log.spark, table) or {}
         wanted: dict[str, str] = {CHOSEN_RETENTION: interval} if table == log.table else {}
         if all(stored.get(name) in (None, chosen) for name in silver.RETENTION_PROPERTIES):

@@ -16,7 +16,7 @@ from lakelog.metadata.commit_metadata import build_metadata
 from lakelog.metadata.tail import LogEnd
 from lakelog.model.names import TableRef
 from lakelog.model.topic_log import TopicLog
-from lakelog.publishing.ownership import find_owned
+from lakelog.publishing.ownership import list_owned
 from lakelog.quality import quarantine
 from lakelog.storage import history
 from lakelog.storage.catalog import skip_if_restricted
@@ -35,8 +35,8 @@ def combine_small_files(log: TopicLog, end: LogEnd) -> dict[str, tuple[int, int]
     metadata = build_metadata("maintain", checked=end.version, ends=end.ends())
     combined = {"bronze": _combine(log, log.table, "partition >= 0 AND segment >= 0", metadata)}
     combined["silver"] = _combine(log, log.silver)
-    if (published := find_owned(log)) is not None:
-        combined["published"] = _combine(log, published)
+    for aimed, table in list_owned(log):
+        combined[aimed.target.directory] = _combine(log, table)
     if quarantine.exists(log):
         combined["quarantine"] = _combine(log, log.quarantine)
     return {name: files for name, files in combined.items() if files[0]}

@@ -6,7 +6,10 @@ import json
 import re
 from dataclasses import dataclass
 from functools import cached_property
-from typing import Any
+from typing import TYPE_CHECKING, Any
+
+if TYPE_CHECKING:
+    from pyspark.sql.types import DataType
 
 # SQL names of the atomic types that have a different name in the schema JSON.
 SQL_TYPE_NAMES = {"long": "bigint", "integer": "int", "short": "smallint", "byte": "tinyint"}
@@ -70,6 +73,28 @@ def build_struct(fields: list[tuple[str, DeltaType]]) -> DeltaType:
 def from_json(text: str) -> DeltaType:
     """Parse a Delta schema JSON string."""
     return _parse_type(json.loads(text))
+
+
+def to_spark_type(data_type: DeltaType) -> DataType:
+    """Convert a type to that of PySpark."""
+    from pyspark.sql.types import StructField
+
+    return StructField.fromJson(_describe_field(Field("field", data_type))).dataType
+
+
+def _describe_field(field: Field) -> dict[str, Any]:
+    return {"name": field.name, "type": _describe_type(field.dataType), "nullable": True, "metadata": {}}
+
+
+def _describe_type(data_type: DeltaType) -> Any:
+    if data_type.word == "struct":
+        return {"type": "struct", "fields": [_describe_field(field) for field in data_type.fields]}
+    if data_type.elementType is not None:
+        return {"type": "array", "elementType": _describe_type(data_type.elementType), "containsNull": True}
+    if data_type.keyType is not None and data_type.valueType is not None:
+        parts = {"keyType": _describe_type(data_type.keyType), "valueType": _describe_type(data_type.valueType)}
+        return {"type": "map", **parts, "valueContainsNull": True}
+    return f"{data_type.word}({data_type.arguments})" if data_type.arguments else data_type.word
 
 
 def _parse_type(node: Any) -> DeltaType:

@@ -6,6 +6,7 @@ import re
 from collections.abc import Sequence
 
 from lakelog.model.names import TableRef
+from lakelog.model.targets import CURRENT, Target
 
 # Ends each comment. One without it is the user's, and is never replaced.
 SIGNATURE = "Managed by lakelog."
@@ -62,8 +63,10 @@ def is_derived_comment(view: str, comment: str) -> bool:
     )
 
 
-def describe_published(topic: str) -> str:
+def describe_published(topic: str, target: Target = CURRENT) -> str:
     """Return the comment for a published table."""
+    if target != CURRENT:
+        return f"The published history of the topic {topic}, with one row for each period of a key. {SIGNATURE}"
     return f"The published rows of the topic {topic}, one for each key. Query this table. {SIGNATURE}"
 
 

@@ -264,3 +264,13 @@ RENAMED_COLUMNS = _declare(
 # The roots between which the user has moved the table. One lake that two hosts mount at different paths has this list
 # under both, so both may publish. The original of a copied lake does not have it.
 ACCEPTED_ROOTS = _declare("roots", _parse_list, replace=KEEP, copy=KEEP, export=DROP, rebuild=KEEP, repair=KEEP)
+
+# The history table. These are its `OWNED_TABLE`, `PUBLISHER` and `FORMER_TABLES`.
+
+OWNED_HISTORY = _declare("periods.table", str, replace=KEEP, copy=DERIVE, export=DROP, rebuild=KEEP, repair=KEEP)
+HISTORY_PUBLISHER = _declare(
+    "periods.publisher", _parse_object, replace=KEEP, copy=DERIVE, export=DROP, rebuild=KEEP, repair=KEEP
+)
+FORMER_HISTORY_TABLES = _declare(
+    "periods.former.tables", _parse_list, replace=KEEP, copy=DROP, export=DROP, rebuild=KEEP, repair=KEEP
+)

@@ -32,7 +32,7 @@ from lakelog.publishing.conversion import (
 from lakelog.publishing.definition import DECLARED_TYPE, DEFAULT, Definition
 from lakelog.publishing.ownership import Predecessor, list_time_columns
 from lakelog.publishing.state import Cursor
-from lakelog.publishing.target import SETTING, TIME_SETTING
+from lakelog.publishing.target import TIME_SETTING, get_time_column
 from lakelog.storage import own_session, table_properties, tables
 from lakelog.storage.catalog import skip_if_restricted
 from lakelog.storage.commits import build_tag_conf, create_commit_tag
@@ -109,7 +109,7 @@ def require_unused(log: TopicLog, definition: Definition, known: Collection[str]
 
 def require_own_time_column(log: TopicLog, definition: Definition) -> None:
     """Raise `Refused` if the time of a publish would overwrite values that lakelog has not written."""
-    name = log.config.text(TIME_SETTING)
+    name = get_time_column(log)
     if (field := index_fields(definition.schema).get(fold_name(name))) is None:
         return
     if name in list_time_columns(log, definition.detail["id"]):
@@ -263,7 +263,7 @@ def _list_rewrite_losses(log: TopicLog, definition: Definition, alteration: Alte
 def _refuse(log: TopicLog, definition: Definition, problem: str, remedy: str) -> Refused:
     return Refused(
         f"{log.name} cannot be published to {definition.table}: {problem}. The table was not changed. {remedy}, or set"
-        f" {SETTING} to another table.",
+        f" {log.target.setting} to another table.",
         name=REJECTED,
         table=str(definition.table),
     )

@@ -12,8 +12,9 @@ from lakelog.latest.erasure.erased import Erasure
 from lakelog.latest.plans import Plan
 from lakelog.model import limits
 from lakelog.model.names import TableRef
+from lakelog.model.targets import HISTORY
 from lakelog.model.topic_log import TopicLog
-from lakelog.publishing import columns, copies, ownership, rows, vectors
+from lakelog.publishing import columns, copies, ownership, periods, rows, vectors
 from lakelog.publishing.conversion import Conversion, fold_name
 from lakelog.publishing.definition import Definition
 from lakelog.publishing.layout import Layout
@@ -89,6 +90,8 @@ class Attempt:
     @cached_property
     def live(self) -> DataFrame:
         """The rows that the table should have."""
+        if self.log.target == HISTORY:
+            return periods.read_periods(self.log, self.pending, self.erasures)
         rows.require_unique_keys(self.log, self.pending.cursor.version)
         return rows.read_live(self.log, self.pending.cursor.version, self.erasures)
 
@@ -112,8 +115,9 @@ class Attempt:
 
     @cached_property
     def table_bytes(self) -> int:
-        """The size of the published table, or before its first publish that of the latest table."""
-        return open_table(self.log.spark, self.log.silver).size() if self.state.is_new else self.layout.size
+        """The size of the published table, or before its first publish that of the table that it is made from."""
+        source = self.log.table if self.log.target == HISTORY else self.log.silver
+        return open_table(self.log.spark, source).size() if self.state.is_new else self.layout.size
 
     @cached_property
     def is_small(self) -> bool:
@@ -129,6 +133,8 @@ class Attempt:
 
     @property
     def table_rows(self) -> int:
-        """A low estimate of the live rows, from the merge counts."""
+        """An estimate of the table's rows from the merge counts. For live rows, it is a low one."""
         totals = self.pending.merged.totals()
+        if self.log.target == HISTORY:
+            return max(1, totals["records"] - totals["duplicates"] - totals["deleted"])
         return max(1, totals["inserted"] - totals["deleted"])

@@ -14,6 +14,7 @@ from lakelog.model import limits
 from lakelog.model.records import build_size_sql, list_nested_types
 from lakelog.model.spark_functions import F
 from lakelog.model.topic_log import TopicLog
+from lakelog.model.widening import build_struct
 from lakelog.publishing import columns
 from lakelog.storage import frames
 
@@ -61,9 +62,23 @@ class Changes:
         Cost: one Spark job if ``at_most`` says that they are few. Otherwise they are counted first.
         """
         schema = columns.build_schema(columns.select_types(log))
-        fields = zip(columns.list_key_columns(log.types), schema, strict=False)
-        keys = [KeyField(name, field.dataType) for name, field in fields]
-        ordered = [key for key in keys if key.data_type.typeName() in ENCODINGS]
+        return cls._compute(log, rows, schema, columns.list_row_key(log), at_most)
+
+    @classmethod
+    def compute_keys(cls, log: TopicLog, keys: DataFrame, at_most: int) -> Changes:
+        """Do what `compute` does for rows that have only the topic's key columns, and that serve only to `narrow`."""
+        names = columns.list_key_columns(log.types)
+        fields = columns.build_schema(log.types).fields[: len(names)]
+        return cls._compute(log, keys, build_struct({field.name: field.dataType for field in fields}), names, at_most)
+
+    @classmethod
+    def _compute(
+        cls, log: TopicLog, rows: DataFrame, schema: StructType, names: Sequence[str], at_most: int | None
+    ) -> Changes:
+        keys = [KeyField(name, field.dataType) for name, field in zip(names, schema, strict=False)]
+        # The id of a period is a hash, whose ranges would skip nothing.
+        own_keys = keys[: len(columns.list_key_columns(log.types))]
+        ordered = [key for key in own_keys if key.data_type.typeName() in ENCODINGS]
         rows = frames.checkpoint_lazily(rows, ordered=False)
         has_null = " OR ".join(f"{key.path} IS NULL" for key in keys)
         if at_most is None or at_most > MAX_FILTERED_CHANGES:

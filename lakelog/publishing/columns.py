@@ -5,7 +5,7 @@ from __future__ import annotations
 from typing import TYPE_CHECKING, Any
 
 from lakelog.errors import InvalidConfig, Refused
-from lakelog.latest import soft_deletes, views
+from lakelog.latest import history_columns, soft_deletes, views
 from lakelog.model import delta_types
 from lakelog.model.column_settings import select_columns, validate_flag
 from lakelog.model.config import UNPUBLISHED_COLUMNS
@@ -17,7 +17,7 @@ from lakelog.model.targets import CURRENT
 from lakelog.model.topic_log import TopicLog
 from lakelog.model.widening import build_struct
 from lakelog.publishing import target
-from lakelog.publishing.target import SETTING, TIME_SETTING
+from lakelog.publishing.target import TIME_SETTING
 from lakelog.storage import statistics, tables
 from lakelog.storage.catalog import DELETION_VECTORS, requires_deletion_vectors
 from lakelog.storage.change_feed import FEED_COLUMNS
@@ -40,6 +40,32 @@ def find_flag(log: TopicLog) -> Flag | None:
 
 
 def select_types(log: TopicLog) -> Types:
+    """Return the types of the table's rows: the ``key`` that identifies a row, and its other columns as ``value``.
+
+    In the history table, the key of a row is the topic's key together with the id of the period.
+    """
+    types = _select_topic_types(log)
+    if log.target == CURRENT:
+        return types
+    is_native = isinstance(types.key, delta_types.DeltaType)
+    sides: dict[str, Any] = {"key": types.key, "value": types.value}
+    fields: dict[str, dict[str, Any]] = {"key": {}, "value": {}}
+    for name, side, field in list_columns(types):
+        fields[side][name] = sides[side][field].dataType if field else sides[side]
+    period_id = history_columns.name_period_columns(log).period_id
+    for name, data_type in history_columns.list_period_fields(log):
+        side = "key" if name == period_id else "value"
+        fields[side][name] = data_type if is_native else delta_types.to_spark_type(data_type)
+    key: Any
+    value: Any
+    key, value = (
+        delta_types.build_struct(list(fields[side].items())) if is_native else build_struct(fields[side])
+        for side in ("key", "value")
+    )
+    return Types(key, value)
+
+
+def _select_topic_types(log: TopicLog) -> Types:
     """Return the topic's types without the columns in ``publish.exclude.columns``, and with the flag of `find_flag`."""
     excluded = select_columns(log, UNPUBLISHED_COLUMNS)
     flag = find_flag(log)
@@ -75,7 +101,10 @@ def build_table_schema(log: TopicLog) -> StructType:
     if find_flag(log) is not None:
         validate_flag(log.config, log.types)
     schema = build_schema(select_types(log))
-    name = log.config.text(TIME_SETTING)
+    if added := list_period_columns(log):
+        order = [*(name for name in schema.names if name not in added), *added]
+        schema = build_struct({name: schema[name].dataType for name in order})
+    name = target.get_time_column(log)
     if name.lower() in map(str.lower, schema.names):
         raise InvalidConfig(
             f"{log.name}: {TIME_SETTING}={name} names a column of the topic. Choose a new name, such as _published_at.",
@@ -86,7 +115,7 @@ def build_table_schema(log: TopicLog) -> StructType:
 
 def build_time_assignment(log: TopicLog) -> dict[str, str]:
     """Map the quoted name of the time column, if there is one, to its value."""
-    name = log.config.text(TIME_SETTING)
+    name = target.get_time_column(log)
     return {quote_identifier(name): "current_timestamp()"} if name else {}
 
 
@@ -98,6 +127,16 @@ def list_columns(types: Types) -> list[tuple[str, str, str]]:
 def list_key_columns(types: Types) -> list[str]:
     """Return the quoted names of the key's columns."""
     return [quote_identifier(name) for name, side, _ in list_flat_columns(types.key, types.value) if side == "key"]
+
+
+def list_row_key(log: TopicLog) -> list[str]:
+    """Return the quoted names of the columns that identify a row of the table."""
+    return list_key_columns(select_types(log))
+
+
+def list_period_columns(log: TopicLog) -> list[str]:
+    """Return the names of the columns that the history table adds to the topic's. The other table adds none."""
+    return [] if log.target == CURRENT else list(history_columns.name_period_columns(log))
 
 
 def build_select_list(types: Types) -> list[str]:
@@ -129,7 +168,7 @@ def create(log: TopicLog, table: TableRef) -> None:
         raise Refused(
             f"{table} is not a Delta table, but has files such as {others[0]}.",
             effect="Nothing was published.",
-            fix=f"Set {SETTING} to an empty directory.",
+            fix=f"Set {log.target.setting} to an empty directory.",
             name="TABLE_NOT_MANAGED",
         )
     if len(table.name) > 1:
@@ -141,12 +180,13 @@ def create(log: TopicLog, table: TableRef) -> None:
         f"{quote_identifier(field.name)} {format_ddl(field.dataType)}{comments.get(field.name, '')}" for field in schema
     )
 
-    skipping = statistics.build_properties(schema, [*log.rule.columns, log.config.text(TIME_SETTING)])
+    filtered = [*log.rule.columns, *list_period_columns(log), target.get_time_column(log)]
+    skipping = statistics.build_properties(schema, filtered)
 
     def run(properties: dict[str, str]) -> None:
         log.spark.sql(
             f"CREATE TABLE IF NOT EXISTS {table.sql()} ({columns}) USING delta"
-            f" COMMENT {quote_literal(describe_published(log.name))} {format_properties(properties)}"
+            f" COMMENT {quote_literal(describe_published(log.name, log.target))} {format_properties(properties)}"
         )
 
     with lock_for_commit(log.spark, table, creating=True), tables.translate_errors(table):
@@ -157,7 +197,7 @@ def create(log: TopicLog, table: TableRef) -> None:
                 raise Refused(
                     f"{table} cannot be created, because its directory has files: {summarize_error(error)}",
                     effect="Nothing was published.",
-                    fix=f"Move that directory away, or set {SETTING} to another table.",
+                    fix=f"Move that directory away, or set {log.target.setting} to another table.",
                     name="TABLE_NOT_MANAGED",
                 ) from error
             if not requires_deletion_vectors(error):

@@ -15,7 +15,6 @@ from lakelog.model.topic_log import TopicLog
 from lakelog.model.topic_properties import ACCEPTED_ROOTS
 from lakelog.model.warning import warn
 from lakelog.publishing.state import Cursor, Pending
-from lakelog.publishing.target import SETTING
 from lakelog.storage import table_properties
 from lakelog.storage.home import Home, Relation, is_same_location
 
@@ -29,7 +28,8 @@ class OtherLake(NamedTuple):
 
 def describe_origin(log: TopicLog, table: TableRef) -> dict[str, str] | None:
     """Return the ``origin`` of a publish. A table beside the topic needs none, because each copy has its own."""
-    return None if log.config.text(SETTING) == "true" else {**Home.at(log.root)._asdict(), "table": str(table)}
+    is_beside = log.config.text(log.target.setting) == "true"
+    return None if is_beside else {**Home.at(log.root)._asdict(), "table": str(table)}
 
 
 def is_same_origin(one: Mapping[str, str] | None, other: Mapping[str, str] | None) -> bool:
@@ -39,7 +39,7 @@ def is_same_origin(one: Mapping[str, str] | None, other: Mapping[str, str] | Non
 
 def compare_origin(log: TopicLog, table: TableRef, origin: Mapping[str, str] | None) -> OtherLake | None:
     """Return the lake that has published to this very table, unless it is at this root."""
-    if origin is None or origin["root"] == log.root or log.config.text(SETTING) == "true":
+    if origin is None or origin["root"] == log.root or log.config.text(log.target.setting) == "true":
         return None
     if (
         table.path is not None
@@ -64,7 +64,7 @@ def warn_of_other_host(log: TopicLog, table: TableRef, last: Cursor | None, pend
         warn(
             f"{table} was last published by the host {last.origin['host']}, from a state that this lake never had."
             " Unless you have restored a backup or recreated the latest table, two copies of the lake overwrite each"
-            f" other's rows there. Stop one, or set its {SETTING} to a table of its own.",
+            f" other's rows there. Stop one, or set its {log.target.setting} to a table of its own.",
             subject=log.name,
         )
 

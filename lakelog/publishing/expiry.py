@@ -10,6 +10,7 @@ from lakelog.errors import Conflict, LakelogError, build_needs_spark_error
 from lakelog.metadata.control_rows import CONTROL_BUCKET
 from lakelog.model.names import TableRef
 from lakelog.model.results import PublishedStatus
+from lakelog.model.targets import CURRENT
 from lakelog.model.topic_log import TopicLog
 from lakelog.publishing import columns, ownership, publish, target
 from lakelog.publishing.conversion import fold_name
@@ -64,6 +65,8 @@ def _has_live_rows(log: TopicLog, table: TableRef, state: TableState, version: i
         return not count_differences(log, table, state, version)
     if columns.find_flag(log) is not None:
         raise build_needs_spark_error("Comparing the rows of soft deletes", log.root)
+    if log.target != CURRENT:
+        raise build_needs_spark_error("Comparing periods", log.root)
     published = Table(table, state.version)
     stored = {fold_name(name): '"' + name.replace('"', '""') + '"' for name in published.columns}
     wanted = columns.list_columns(columns.select_types(log))

@@ -14,19 +14,18 @@ from lakelog.errors import Refused
 from lakelog.model.hints import cli_hint, command_hint
 from lakelog.model.names import TableRef
 from lakelog.model.retry import retry_on_conflict
+from lakelog.model.targets import CURRENT, TARGETS
 from lakelog.model.topic_log import TopicLog
 from lakelog.model.topic_properties import (
     FORMER_COLUMNS,
-    FORMER_TABLES,
     PREDECESSORS,
-    PUBLISHER,
     RENAMED_COLUMNS,
 )
 from lakelog.model.topic_properties import OWNED_TABLE as OWNED_TABLE
 from lakelog.publishing import columns, copies
 from lakelog.publishing.copies import OtherLake
 from lakelog.publishing.state import Cursor, TableState, describe_commit, read_state
-from lakelog.publishing.target import SETTING, TIME_SETTING, is_same, locate, resolve
+from lakelog.publishing.target import TIME_SETTING, is_same, locate, resolve
 from lakelog.storage import table_properties, tables
 from lakelog.storage.deltars.table import Table
 from lakelog.storage.home import Relation
@@ -64,11 +63,13 @@ class Publisher(NamedTuple):
         uuid: The topic that published.
         time_columns: The values that ``publish.time.column`` has had, ending with the last.
         origin: As in `Cursor`.
+        period_columns: As in `Cursor`.
     """
 
     uuid: str
     time_columns: Sequence[str]
     origin: dict[str, str] | None = None
+    period_columns: Sequence[str] = ()
 
 
 def _read_properties(log: TopicLog) -> dict[str, str]:
@@ -79,24 +80,24 @@ def _read_properties(log: TopicLog) -> dict[str, str]:
 def read_publisher(log: TopicLog, table: TableRef) -> Publisher | None:
     """Return what `record` stored about a table, or None if it is not the recorded one."""
     stored = _read_properties(log)
-    if OWNED_TABLE not in stored:
+    if log.target.owned not in stored:
         return None
-    if stored[OWNED_TABLE] != (tables.read_table_id(log.spark, table) if log.spark else Table(table).id):
+    if stored[log.target.owned] != (tables.read_table_id(log.spark, table) if log.spark else Table(table).id):
         return None
     # Earlier releases recorded only the table.
-    return _parse_publisher(stored) or Publisher(
+    return _parse_publisher(log, stored) or Publisher(
         log.uuid, [stored.get(PREFIX + TIME_SETTING, log.config.text(TIME_SETTING))]
     )
 
 
-def _parse_publisher(stored: Mapping[str, str]) -> Publisher | None:
-    return Publisher(**PUBLISHER.read(stored)) if PUBLISHER in stored else None
+def _parse_publisher(log: TopicLog, stored: Mapping[str, str]) -> Publisher | None:
+    return Publisher(**log.target.publisher.read(stored)) if log.target.publisher in stored else None
 
 
 def list_time_columns(log: TopicLog, table_id: str) -> Sequence[str]:
     """Return the columns of a table that are recorded as having held the time of a publish."""
     stored = _read_properties(log)
-    publisher = _parse_publisher(stored) if stored.get(OWNED_TABLE) == table_id else None
+    publisher = _parse_publisher(log, stored) if stored.get(log.target.owned) == table_id else None
     return () if publisher is None else publisher.time_columns
 
 
@@ -111,7 +112,8 @@ def find_time_column(log: TopicLog, table: TableRef, state: TableState) -> str |
 def is_owned(log: TopicLog, table: TableRef, state: TableState) -> bool:
     """Return whether this topic was the last to publish to a table, or has replaced the one that was."""
     if state.cursor is not None:
-        return state.cursor.uuid == log.uuid or find_predecessor(log, state) is not None
+        is_same_topic = state.cursor.uuid == log.uuid or find_predecessor(log, state) is not None
+        return is_same_topic and state.cursor.target == log.target
     if state.never_published:
         # The id is recorded before the first publish, so an interrupted adoption leaves it too.
         return False
@@ -123,11 +125,25 @@ def find_predecessor(log: TopicLog, state: TableState | None) -> Predecessor | N
     if state is None or state.never_published or (state.cursor and state.cursor.uuid == log.uuid):
         return None
     stored = _read_properties(log)
-    last = state.cursor or _parse_publisher(stored)
+    last = state.cursor or _parse_publisher(log, stored)
     if last is None or last.uuid not in PREDECESSORS.read(stored):
         return None
     former = FORMER_COLUMNS.read(stored) or Predecessor.of(log).columns
     return Predecessor(last.uuid, former, RENAMED_COLUMNS.read(stored))
+
+
+def add_period_columns(
+    log: TopicLog, table: TableRef, state: TableState, predecessor: Predecessor | None
+) -> Predecessor | None:
+    """Let the columns that the last publish added to a history table get other names and types, as settings change."""
+    if log.target == CURRENT:
+        return predecessor
+    last = state.cursor or (read_publisher(log, table) if state.is_expired else None)
+    if last is None or not last.period_columns:
+        return predecessor
+    known = predecessor or Predecessor(last.uuid, [], {})
+    renames = dict(zip(last.period_columns, columns.list_period_columns(log), strict=True))
+    return Predecessor(known.uuid, [*known.columns, *last.period_columns], {**known.renames, **renames})
 
 
 def build_succession(log: TopicLog, renamed: Mapping[str, str]) -> dict[str, str]:
@@ -144,7 +160,12 @@ def build_succession(log: TopicLog, renamed: Mapping[str, str]) -> dict[str, str
 
 
 def is_original(log: TopicLog, state: TableState) -> bool:
-    """Return whether this topic is an import of the table's last publisher, which may still exist somewhere."""
+    """Return whether this topic is an import of the table's last publisher, which may still exist somewhere.
+
+    An export has no earlier records, so an import never takes over a history table.
+    """
+    if log.target != CURRENT:
+        return False
     original = (table_properties.read(log.spark, log.table) or {}).get(ORIGINAL)
     return state.cursor is not None and state.cursor.uuid == original
 
@@ -158,15 +179,20 @@ def find_owned(log: TopicLog) -> TableRef | None:
     return None if find_other_lake(log, table, state) else table
 
 
+def list_owned(log: TopicLog) -> list[tuple[TopicLog, TableRef]]:
+    """List the tables of `find_owned` for all targets. Each comes with the topic aimed at it."""
+    return [(aimed, table) for aimed in map(log.aim_at, TARGETS) if (table := find_owned(aimed))]
+
+
 def list_former_tables(log: TopicLog) -> list[TableRef]:
-    """Return the tables that ``publish.table`` no longer names, and that no other topic has taken over."""
+    """Return the tables that the target's setting no longer names, and that no other topic has taken over."""
     stored = _read_properties(log)
-    if OWNED_TABLE not in stored:
+    if log.target.owned not in stored:
         return []
     former: list[TableRef] = []
     # The table beside the topic is never recorded.
-    for setting in ("true", *_list_recorded_tables(stored)):
-        table = resolve(log.spark, log.root, log.name, setting)
+    for setting in ("true", *_list_recorded_tables(log, stored)):
+        table = resolve(log.spark, log.root, log.name, setting, log.target)
         if table is None or any(is_same(table, other) for other in (locate(log), *former)):
             continue
         state = read_state(log, table)
@@ -179,15 +205,15 @@ def list_former_tables(log: TopicLog) -> list[TableRef]:
     return former
 
 
-def _list_recorded_tables(stored: Mapping[str, str]) -> list[str]:
-    last = _parse_publisher(stored)
+def _list_recorded_tables(log: TopicLog, stored: Mapping[str, str]) -> list[str]:
+    last = _parse_publisher(log, stored)
     newest = [last.origin["table"]] if last and last.origin else []
-    return sorted({*FORMER_TABLES.read(stored), *newest})
+    return sorted({*log.target.former_tables.read(stored), *newest})
 
 
 def find_other_lake(log: TopicLog, table: TableRef, state: TableState | None) -> OtherLake | None:
     """Return the lake at another root that a table belongs to. After a move, only a missing table counts as that."""
-    last = state.cursor if state and state.cursor else _parse_publisher(_read_properties(log))
+    last = state.cursor if state and state.cursor else _parse_publisher(log, _read_properties(log))
     if last is None or last.origin is None or (state is None and last.origin["table"] != str(table)):
         return None
     other = copies.compare_origin(log, table, last.origin)
@@ -210,7 +236,8 @@ def require_own_lake(log: TopicLog, table: TableRef, state: TableState | None, *
         f"{log.name}: {table} was published from {other.root}, but this lake is at {log.root}, so it was copied or"
         " moved.",
         effect="Nothing was published.",
-        fix=f"Set {SETTING} to a table of its own, which {cli_hint('apply')} does for a relative path. {takeover}",
+        fix=f"Set {log.target.setting} to a table of its own, which {cli_hint('apply')} does for a relative path."
+        f" {takeover}",
         name=NOT_MANAGED,
         table=str(table),
     )
@@ -219,12 +246,14 @@ def require_own_lake(log: TopicLog, table: TableRef, state: TableState | None, *
 def record(log: TopicLog, table_id: str, cursor: Cursor) -> None:
     """Record a table as this topic's. A change is one metadata commit on the log, which running appends retry."""
     former = [name for name in list_time_columns(log, table_id) if name != cursor.time_column]
-    last = _parse_publisher(_read_properties(log))
+    last = _parse_publisher(log, _read_properties(log))
     origin = last.origin if last and copies.is_same_origin(last.origin, cursor.origin) else cursor.origin
-    publisher = Publisher(cursor.uuid, [*former, cursor.time_column], origin)
-    changes: dict[str, str] = {OWNED_TABLE: table_id, PUBLISHER: json.dumps(publisher._asdict())}
+    publisher = Publisher(cursor.uuid, [*former, cursor.time_column], origin, cursor.period_columns)._asdict()
+    if not cursor.period_columns:
+        del publisher["period_columns"]
+    changes: dict[str, str] = {log.target.owned: table_id, log.target.publisher: json.dumps(publisher)}
     if last and last.origin and last.origin != origin:
-        changes[FORMER_TABLES] = json.dumps(_list_recorded_tables(_read_properties(log)))
+        changes[log.target.former_tables] = json.dumps(_list_recorded_tables(log, _read_properties(log)))
     if not changes.items() <= _read_properties(log).items():
         with small_statement(log.spark):
             retry_on_conflict(log.name, lambda: table_properties.change(log.spark, log.table, changes))
@@ -242,7 +271,7 @@ def build_changed_error(log: TopicLog, table: TableRef, state: TableState) -> Re
     # A topic that is taking the table over does not own it yet.
     owner = log.name if state.cursor is None else state.cursor.topic
     return Refused(
-        f"{log.name}: another writer changed the published table {table} in {listed}.",
+        f"{log.name}: another writer changed the {log.target.noun} {table} in {listed}.",
         effect="Nothing was published.",
         fix="Stop that writer, append any changes that you want to keep to the topic, and run"
         f" {format_overwrite_hint(owner)} to make the table match the topic again.",
@@ -256,19 +285,21 @@ def build_unmanaged_error(log: TopicLog, table: TableRef, state: TableState) -> 
     """Build the error for a table that has rows or a publisher, but is not this topic's."""
     if state.cursor is None:
         problem = "has rows that lakelog did not publish"
-    elif state.cursor.topic == log.name:
+    elif state.cursor.topic == log.name and state.cursor.target == log.target:
         problem = f"was published by another topic named {log.name}, which may have been deleted"
     else:
-        problem = f"is the published table of the topic {state.cursor.topic}"
+        problem = f"is the {state.cursor.target.noun} of the topic {state.cursor.topic}"
     adopt = command_hint("lake.adopt()", "adopt", "NEW", table, key_columns="COLUMNS")
     advice = f"To keep its rows, create a topic from it with {adopt}. To resume an interrupted adoption, repeat it."
+    if log.target != CURRENT:
+        advice = "It may have periods that this topic lacks, so copy or rename it if you need them."
     if is_original(log, state):
         problem = "was published by the topic that this one was imported from"
         advice = f"If that topic is no longer in use, take the table over with {format_overwrite_hint(log.name)}."
     return Refused(
         f"{log.name}: {table} {problem}.",
         effect="Nothing was published.",
-        fix=f"Set {SETTING} to another table, or drop this one. {advice}",
+        fix=f"Set {log.target.setting} to another table, or drop this one. {advice}",
         name=NOT_MANAGED,
         table=str(table),
     )

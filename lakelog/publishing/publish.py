@@ -17,6 +17,7 @@ from lakelog.latest.erasure import erased
 from lakelog.model.names import TableRef
 from lakelog.model.results import Published
 from lakelog.model.retry import Attempts, raise_if_locked
+from lakelog.model.targets import CURRENT
 from lakelog.model.topic_log import TopicLog
 from lakelog.publishing import alteration, columns, ownership, survivors, target, vectors, violations, writing
 from lakelog.publishing.attempt import Attempt
@@ -47,7 +48,7 @@ def publish(
     predecessor: Predecessor | None = None,
     compare: bool = False,
 ) -> Published:
-    """Publish a version of the latest table, by default the newest. See `Topic.publish`.
+    """Publish a version of the latest table, by default the newest, to the table of ``log.target``.
 
     With ``compare``, all rows are compared even if the histories show nothing to publish.
 
@@ -61,14 +62,14 @@ def publish(
         return Published(log.name, str(table), None, state.cursor.version)
     ownership.require_own_lake(log, table, state, overwrite=overwrite)
     if state is None or state.cursor is None:
-        target.require_separate(log.spark, log.root, log.name, log.config.text(target.SETTING))
+        target.require_all_separate(log.spark, log.root, log.name, log.config)
     result = None
     with table_lock(log.spark, table, creating=True):
         attempts = Attempts(
             log.name,
             f"could not publish to {table}",
             "Try again later.",
-            reason="the published table changed during the publish",
+            reason=f"the {log.target.noun} changed during the publish",
         )
         while attempts.start_next():
             state = read_state(log, table) or _create(log, table)
@@ -134,11 +135,12 @@ def require_publishable(
     columns.build_table_schema(log)
     if table is not None and (state := read_state(log, table)) is not None:
         predecessor = predecessor or ownership.find_predecessor(log, state)
+        predecessor = ownership.add_period_columns(log, table, state, predecessor)
         definition = Definition.read(log.spark, table)
         alteration.require_writable(log, definition, predecessor)
         if known := [*known, *(predecessor.columns if predecessor else ())]:
             alteration.require_unused(log, definition, known)
-        if ownership.find_time_column(log, table, state) not in (None, log.config.text(target.TIME_SETTING)):
+        if ownership.find_time_column(log, table, state) not in (None, target.get_time_column(log)):
             alteration.require_own_time_column(log, definition)
         alteration.plan(log, definition, predecessor)
 
@@ -152,7 +154,7 @@ def _create(log: TopicLog, table: TableRef) -> TableState:
         raise Refused(
             f"{log.name}: {table} is a view or is not a Delta table.",
             effect="Nothing was published.",
-            fix=f"Set {target.SETTING} to another name.",
+            fix=f"Set {log.target.setting} to another name.",
             name=ownership.NOT_MANAGED,
         )
     return state
@@ -179,12 +181,14 @@ def translate_rejections(log: TopicLog, table: TableRef, attempt: Attempt | None
             raise
         reason = reason.rstrip(".:").removesuffix(" by row with values")
         rejection = Refused(
-            f"{log.name}: the published table {table} rejects the rows: {reason}.",
+            f"{log.name}: the {log.target.noun} {table} rejects the rows: {reason}.",
             effect="Nothing was published.",
             fix="Correct the rows in the topic, or remove that rule from the table.",
             name=alteration.REJECTED,
         )
-        raise (rejection if attempt is None else violations.explain_rejection(attempt, rejection)) from error
+        if attempt is not None and log.target == CURRENT:
+            rejection = violations.explain_rejection(attempt, rejection)
+        raise rejection from error
 
 
 def _require_allowed(attempt: Attempt, overwrite: bool, predecessor: Predecessor | None) -> None:
@@ -192,8 +196,9 @@ def _require_allowed(attempt: Attempt, overwrite: bool, predecessor: Predecessor
     log = attempt.log
     table = attempt.table
     state = attempt.state
+    last = state.cursor
     if ownership.is_owned(log, table, state) or (
-        state.cursor and predecessor and state.cursor.uuid == predecessor.uuid
+        last and predecessor and last.uuid == predecessor.uuid and last.target == log.target
     ):
         # The table's creation precedes the first publish, which may have been interrupted.
         if state.foreign and not overwrite and not (state.cursor is None and attempt.is_empty):

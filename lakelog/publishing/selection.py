@@ -10,7 +10,8 @@ from lakelog.latest import plans
 from lakelog.latest.plans import Plan
 from lakelog.metadata.progress import parse_commit_progress
 from lakelog.model import limits
-from lakelog.publishing import columns, restored, rows
+from lakelog.model.targets import HISTORY
+from lakelog.publishing import columns, periods, restored, rows
 from lakelog.publishing.attempt import Attempt
 from lakelog.publishing.changes import Changes
 from lakelog.storage import tables
@@ -20,11 +21,16 @@ from lakelog.storage.statement import plan_once
 if TYPE_CHECKING:
     from pyspark.sql import DataFrame
 
+# In a history table of up to this many rows, the periods of a few keys need no adaptive execution.
+MAX_UNPLANNED_PERIODS = 20_000_000
+
 
 def read_changes(attempt: Attempt) -> Changes | None:
     """Read the changes from the latest table, or return None if all rows have to be compared."""
     if attempt.is_untimed:
         return None
+    if attempt.log.target == HISTORY:
+        return None if attempt.pending.since is None else _read_periods(attempt, attempt.pending.since)
     try:
         with tables.translate_errors(attempt.log.silver):
             return (
@@ -35,6 +41,23 @@ def read_changes(attempt: Attempt) -> Changes | None:
     except (Damaged, NotFound):
         # That version has been vacuumed. The comparison reports any real damage.
         return None
+
+
+def _read_periods(attempt: Attempt, since: Sequence[int]) -> Changes:
+    """Compute the periods of the keys that the unpublished merges touched, and compare them with the stored ones."""
+    log = attempt.log
+    conversion = attempt.conversion
+    if not attempt.records:
+        return Changes(attempt.stored, keys=(), count=0, hashes=(), ranges={}, has_null=False)
+    touched = periods.find_touched_keys(log, attempt.pending, since)
+    # The filter lets a few other keys pass. They are the same on both sides, so their periods are equal.
+    wanted = periods.read_periods(log, attempt.pending, attempt.erasures, touched)
+    stored = touched.narrow(log, attempt.stored, conversion.list_key_sql()[: len(touched.keys)])
+    is_few = attempt.records <= limits.SMALL_MERGE_RECORDS and attempt.table_rows <= MAX_UNPLANNED_PERIODS
+    with plan_once(log.spark, when=is_few):
+        # A record changes only the periods next to it, so the differences are few too.
+        at_most = attempt.records if is_few else None
+        return Changes.compute(log, rows.compare(conversion, wanted, stored), at_most)
 
 
 def _read_merged(attempt: Attempt, since: Sequence[int]) -> Changes | None:

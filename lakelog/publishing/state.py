@@ -13,6 +13,7 @@ from dataclasses import asdict, dataclass, fields, replace
 from typing import TYPE_CHECKING, Any
 
 from lakelog.errors import Damaged, InvalidRequest, NotFound, NotReady, build_needs_spark_error
+from lakelog.latest import history_columns
 from lakelog.metadata import progress
 from lakelog.metadata.commit_effects import read_effect
 from lakelog.metadata.commit_metadata import FULL_HISTORY_LIMIT, get_metadata, preserves_data
@@ -20,8 +21,12 @@ from lakelog.metadata.control_rows import collect_control_rows
 from lakelog.metadata.progress import Progress
 from lakelog.metadata.published_table import compute_digest, identify_commit, identify_lineage
 from lakelog.metadata.retained_versions import keeps_live_rows as keeps_live_rows
+from lakelog.metadata.tail import LogEnd, read_log_end
+from lakelog.model.column_settings import select_columns
+from lakelog.model.config import UNPUBLISHED_COLUMNS
 from lakelog.model.names import TableRef
 from lakelog.model.results import PublishedStatus
+from lakelog.model.targets import CURRENT, HISTORY, Target
 from lakelog.model.topic_log import TopicLog
 from lakelog.publishing import columns, target
 from lakelog.publishing.conversion import fold_name
@@ -37,6 +42,8 @@ if TYPE_CHECKING:
 OPERATION = "publish"
 # The history is read in pages of these sizes, until the last publish is found.
 HISTORY_PAGES = (1, 25, 500, FULL_HISTORY_LIMIT)
+# The fields of a cursor that are stored only if they have a value.
+OPTIONAL_FIELDS = ("flag", "basis", "period_columns")
 
 
 @dataclass(frozen=True)
@@ -56,6 +63,8 @@ class Cursor:
         origin: From where to where it was published. See `copies`.
         advised: Whether an earlier publish suggested deletion vectors.
         flag: The column that flags deleted rows, if any.
+        basis: For a history table, a digest of what can change its periods without a merge. See `_describe_basis`.
+        period_columns: For a history table, the names of the columns that the history adds.
     """
 
     topic: str
@@ -70,9 +79,11 @@ class Cursor:
     origin: dict[str, str] | None = None
     advised: bool = False
     flag: str = ""
+    basis: str = ""
+    period_columns: Sequence[str] = ()
 
     @classmethod
-    def at(cls, log: TopicLog, commit: Any, merged: Progress) -> Cursor:
+    def at(cls, log: TopicLog, commit: Any, merged: Progress, basis: str = "") -> Cursor:
         """Describe a commit of the latest table, whose merge progress is ``merged``."""
         return cls(
             log.name,
@@ -82,8 +93,10 @@ class Cursor:
             identify_lineage(merged),
             [offset for _, offset in sorted(merged.next.items())],
             _hash_types(log),
-            log.config.text(target.TIME_SETTING),
+            target.get_time_column(log),
             flag=str(columns.find_flag(log) or ""),
+            basis=basis,
+            period_columns=columns.list_period_columns(log),
         )
 
     @classmethod
@@ -94,9 +107,14 @@ class Cursor:
             return None
         return cls(**{field.name: metadata[field.name] for field in fields(cls) if field.name in metadata})
 
+    @property
+    def target(self) -> Target:
+        """The kind of table that was published."""
+        return HISTORY if self.basis else CURRENT
+
     def has_columns_of(self, log: TopicLog) -> bool:
         """Return whether the topic's types, comments and time column are still those that were published."""
-        time_column = log.config.text(target.TIME_SETTING)
+        time_column = target.get_time_column(log)
         return self.uuid == log.uuid and self.types == _hash_types(log) and self.time_column == time_column
 
     def has_flag_of(self, log: TopicLog) -> bool:
@@ -105,8 +123,15 @@ class Cursor:
 
     def to_commit_metadata(self, checked: int) -> str:
         """Encode the cursor for a commit that was planned at version ``checked`` of the published table."""
-        stored = {name: value for name, value in asdict(self).items() if (name, value) != ("flag", "")}
+        stored = {name: value for name, value in asdict(self).items() if value or name not in OPTIONAL_FIELDS}
         return json.dumps({"lakelog": OPERATION, **stored, "checked": checked})
+
+
+def _describe_basis(log: TopicLog, end: LogEnd) -> str:
+    """Hash the history's settings, the log's epoch and what the log has lost. None of them needs a merge to change."""
+    removed = [[tail.state.cleaned, tail.state.complete_from] for _, tail in sorted(end.tails.items())]
+    excluded = select_columns(log, UNPUBLISHED_COLUMNS)
+    return compute_digest(history_columns.describe_definition(log), excluded, end.epoch, removed)
 
 
 def _hash_types(log: TopicLog) -> str:
@@ -159,7 +184,7 @@ def read_state(log: TopicLog, table: TableRef) -> TableState | None:
 def _drop_harmless(log: TopicLog, table: TableRef, state: TableState) -> TableState:
     """Pass over other writers' commits, up to the first that changed rows or one of the topic's columns."""
     names = [name for name, _, _ in columns.list_columns(columns.select_types(log))]
-    written = set(map(fold_name, [*names, log.config.text(target.TIME_SETTING)]))
+    written = set(map(fold_name, [*names, target.get_time_column(log)]))
     foreign = list(state.foreign)
     diverged = state.diverged
     while foreign and not (effect := read_effect(log.spark, table, foreign[-1])).changes_rows:
@@ -224,6 +249,7 @@ class Pending:
         merged: The merge progress at ``cursor``.
         base: The latest table's commit whose live rows the published table has, or None if that is not certain.
         is_foreign: The published version is not known, although it has not expired from that history.
+        end: For a history table, the version of the log from which its periods are computed.
     """
 
     cursor: Cursor
@@ -234,6 +260,7 @@ class Pending:
     merged: Progress
     base: Any
     is_foreign: bool = False
+    end: LogEnd | None = None
 
 
 def find_pending(log: TopicLog, state: TableState | None, version: int | None = None) -> Pending | None:
@@ -248,12 +275,15 @@ def find_pending(log: TopicLog, state: TableState | None, version: int | None = 
         version = max([version, *(cursor.version for cursor in state.overtaken_by if cursor.uuid == log.uuid)])
     commits = _read_commits(log, published, version)
     first = commits[0]
+    # The log is read second, so that it has every record that those commits have merged.
+    end = None if log.target == CURRENT else read_log_end(log, pin=True)
+    basis = "" if end is None else _describe_basis(log, end)
     is_known = (
         published is not None and first["version"] == published.version and identify_commit(first) == published.source
     )
     changes = [commit for commit in commits[is_known:] if not keeps_live_rows(commit)]
     is_untouched = state is not None and not state.diverged and not state.foreign
-    is_untouched &= published is None or published.has_flag_of(log)
+    is_untouched &= published is None or (published.has_flag_of(log) and published.basis == basis)
     is_intact = is_known and is_untouched
     is_quiet = published is not None and is_untouched and not changes and published.has_columns_of(log)
     if is_quiet and is_known:
@@ -261,7 +291,7 @@ def find_pending(log: TopicLog, state: TableState | None, version: int | None = 
     merged = progress.parse_commit_progress(commits[-1]) or progress.parse_control_rows(
         log.silver, collect_control_rows(open_table(log.spark, log.silver, commits[-1]["version"]))
     )
-    cursor = Cursor.at(log, commits[-1], progress.validate_progress(log, merged))
+    cursor = Cursor.at(log, commits[-1], progress.validate_progress(log, merged), basis)
     # If the published version has expired, the progress shows whether anything was merged since.
     if published and is_quiet and first["version"] > published.version:
         if (cursor.lineage, cursor.offsets) == (published.lineage, published.offsets):
@@ -276,6 +306,7 @@ def find_pending(log: TopicLog, state: TableState | None, version: int | None = 
         is_foreign=published is not None and not is_known and first["version"] <= published.version,
         merged=merged,
         base=first if is_intact else None,
+        end=end,
     )
 
 
@@ -319,9 +350,15 @@ def _are_merges(log: TopicLog, published: Cursor, changes: Sequence[Any], commit
 
 def is_due(log: TopicLog) -> bool:
     """Return whether a publish may have anything to do or to report. It may, if a table cannot be read."""
-    table = target.locate(log)
-    if table is None:
-        return False
+    return bool(list_due(log))
+
+
+def list_due(log: TopicLog) -> list[TableRef]:
+    """List the published tables for which `is_due` holds."""
+    return [table for aimed, table in target.list_published(log) if _is_due(aimed, table)]
+
+
+def _is_due(log: TopicLog, table: TableRef) -> bool:
     try:
         return find_pending(log, read_state(log, table)) is not None
     except (Damaged, InvalidRequest, NotReady):
@@ -335,8 +372,14 @@ def describe_commit(commit: Any) -> str:
     return f"version {commit['version']} ({' '.join([commit['operation'] or 'unnamed operation', *writer])})"
 
 
+def read_statuses(log: TopicLog, *, now: int) -> dict[Target, PublishedStatus]:
+    """Return the result of `read_status` for each of the topic's published tables."""
+    found = {aimed.target: read_status(aimed, now=now) for aimed, _ in target.list_published(log)}
+    return {kind: status for kind, status in found.items() if status is not None}
+
+
 def read_status(log: TopicLog, *, now: int) -> PublishedStatus | None:
-    """Return how far the published table is behind the latest table, or None if the topic is not published."""
+    """Return how far the published table is behind the latest table, or None if the topic has no such table."""
     table = target.locate(log)
     if table is None:
         return None

@@ -24,6 +24,7 @@ from lakelog.model.log_state import RESTORE, REVERT
 from lakelog.model.names import TableRef, quote_identifier
 from lakelog.model.records import build_lookup
 from lakelog.model.spark_functions import F
+from lakelog.model.targets import CURRENT
 from lakelog.model.text import format_count
 from lakelog.model.topic_log import TopicLog
 from lakelog.publishing import columns, rows
@@ -125,7 +126,8 @@ def _find_shared_offsets(attempt: Attempt) -> Sequence[int] | None:
     """Return the offsets from which records are new to the published table, or None if it cannot have survivors."""
     log = attempt.log
     cursor = attempt.state.cursor
-    if cursor is None or cursor.uuid != log.uuid:
+    # Periods cannot be turned back into records.
+    if log.target != CURRENT or cursor is None or cursor.uuid != log.uuid:
         return None
     if any(map(Loss.parse, attempt.pending.commits)):
         return cursor.offsets

@@ -48,6 +48,7 @@ def commit(attempt: Attempt, predecessor: Predecessor | None, *, force: bool) ->
     log = attempt.log
     cursor = attempt.cursor
     definition = attempt.definition
+    predecessor = ownership.add_period_columns(log, attempt.table, attempt.state, predecessor)
     if attempt.state.cursor is None or attempt.state.cursor.uuid != log.uuid:
         alteration.require_writable(log, definition, predecessor)
     if attempt.last_time_column is not None and attempt.is_untimed:
@@ -139,7 +140,7 @@ def _has_former_key(attempt: Attempt, plan: Alteration) -> bool:
     is_taken_over = attempt.state.cursor is not None and attempt.state.cursor.uuid != attempt.log.uuid
     if not is_taken_over or not alteration.can_rewrite(attempt.log, attempt.definition, plan):
         return False
-    keys = columns.list_key_columns(attempt.log.types)
+    keys = columns.list_row_key(attempt.log)
     return not rows.find_duplicate_keys(attempt.conversion.read(attempt.stored), keys).isEmpty()
 
 
@@ -162,7 +163,7 @@ def _fill(attempt: Attempt, live: DataFrame, conversion: Conversion) -> None:
     conf = attempt.layout.build_file_conf(attempt.table_rows)
     if attempt.layout.is_by_key:
         live = live.coalesce(1) if attempt.is_small else live
-        live = live.sortWithinPartitions(*columns.list_key_columns(attempt.log.types))
+        live = live.sortWithinPartitions(*columns.list_row_key(attempt.log))
         conf |= layout.build_rewrite_conf()
     values = conversion.build_assignments() | columns.build_time_assignment(attempt.log)
     tables.replace(
@@ -180,7 +181,7 @@ def _fill(attempt: Attempt, live: DataFrame, conversion: Conversion) -> None:
 def _delete_duplicates(attempt: Attempt) -> DataFrame:
     """Delete the keys that another writer repeated, and return the other rows. Those keep their own columns."""
     conversion = attempt.conversion
-    keys = columns.list_key_columns(attempt.log.types)
+    keys = columns.list_row_key(attempt.log)
     repeated = rows.find_duplicate_keys(conversion.read(attempt.stored), keys).select("key.*")
     if repeated.isEmpty():
         return attempt.stored

@@ -30,6 +30,7 @@ from lakelog.model.declarations import TopicDeclaration
 from lakelog.model.hints import spell_option
 from lakelog.model.names import TableRef
 from lakelog.model.records import Types
+from lakelog.model.targets import TARGETS
 from lakelog.model.text import format_count
 from lakelog.model.topic_properties import (
     FORMER_COLUMNS,
@@ -81,9 +82,9 @@ class Replacement:
         self._topic = lake.topic(self._name) if has_topic(lake, self._name) else None
         self._interrupted = inheritance.find_interrupted(lake._context, self._name)
         self.old = _describe(self._topic) if self._topic else self._interrupted or Inheritance()
-        self._owned = ownership.find_owned(self._topic.log) if self._topic else None
-        self._default = TableRef.of(lake.root, self._name, target.DEFAULT_NAME)
-        self._orphan_claim = {} if self._owned or self._interrupted else self._claim_orphan()
+        self._owned = ownership.list_owned(self._topic.log) if self._topic else []
+        self._orphans = {} if self._owned or self._interrupted else self._find_orphans()
+        self._orphan_claim = self._claim_orphans()
         self._sources = kept_options.list_sources(existing)
         self._source = kept_options.find_source(request, self._sources)
         self._kept_options: set[str] = set()
@@ -91,21 +92,33 @@ class Replacement:
         self._lost: LostInput | None = None
 
     @property
-    def _published(self) -> TableRef | None:
-        return self._default if self._orphan_claim else self._owned
+    def _published(self) -> list[TableRef]:
+        return [*self._orphans, *(table for _, table in self._owned)]
 
-    def _claim_orphan(self) -> dict[str, str]:
-        """Return the properties that take over the default table, if a deleted topic of this name has left it."""
-        state = read_table_state(self._lake.spark, self._default)
-        if state is None or state.cursor is None or state.cursor.topic != self._name:
+    def _find_orphans(self) -> dict[TableRef, str]:
+        """Find the default tables that a deleted topic of this name has left, each with the id of that topic."""
+        orphans = {}
+        for kind in TARGETS:
+            table = target.resolve(self._lake.spark, self._lake.root, self._name, "true", kind)
+            state = None if table is None else read_table_state(self._lake.spark, table)
+            if table is not None and state and state.cursor and state.cursor.topic == self._name:
+                orphans[table] = state.cursor.uuid
+        return orphans
+
+    def _claim_orphans(self) -> dict[str, str]:
+        """Return the properties that take over those tables."""
+        if not self._orphans:
             return {}
-        columns = tables.read(self._lake.spark, self._default).columns
-        return {PREDECESSORS: state.cursor.uuid, FORMER_COLUMNS: json.dumps(columns)}
+        columns = [name for table in self._orphans for name in tables.read(self._lake.spark, table).columns]
+        return {
+            PREDECESSORS: " ".join(dict.fromkeys(self._orphans.values())),
+            FORMER_COLUMNS: json.dumps(list(dict.fromkeys(columns))),
+        }
 
     def _list_deleted(self) -> list[str]:
         return [
             *([f"the topic {self._name} with all its records and snapshots"] if self._topic else []),
-            *([f"the rows of {self._published}"] if self._published else []),
+            *(f"the rows of {table}" for table in self._published),
             *([f"the choices in [topics.{self._name}]"] if self._existing else []),
         ]
 
@@ -210,9 +223,11 @@ class Replacement:
             frames.parse_type(topic.spark, str(declared.value), what="value"),
         )
         planned = replace(topic.log, types=types, config=config.TopicConfig(texts, topic.lake_defaults()))
-        if self._owned is not None and target.is_same(self._owned, target.locate(planned)):
-            former = FORMER_COLUMNS.read(ownership.build_succession(topic.log, {}))
-            publish.require_publishable(planned, self._owned, ownership.Predecessor(topic.uuid, former, {}))
+        for owner, table in self._owned:
+            aimed = planned.aim_at(owner.target)
+            if target.is_same(table, target.locate(aimed)):
+                former = FORMER_COLUMNS.read(ownership.build_succession(topic.log, {}))
+                publish.require_publishable(aimed, table, ownership.Predecessor(topic.uuid, former, {}))
 
     def make_room(self, properties: Mapping[str, str]) -> None:
         """Ask for confirmation, and delete the old topic. The new one will inherit from it, and get ``properties``."""
@@ -228,7 +243,7 @@ class Replacement:
             return
         inherited = _pass_on(self._topic) if self._topic else dict(self.old.properties)
         inherited.pop(STATED, None)
-        if self._published is not None:
+        if self._published:
             inherited[RELOADING] = "true"
         if not context.is_lake():
             context.table.create()

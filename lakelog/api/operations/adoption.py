@@ -269,13 +269,14 @@ def require_unpublished(context: LakeContext, name: str, table: TableRef) -> lis
     """Raise `Refused` if a topic other than ``name`` publishes to the table. Return the lake's topics."""
     topics = context.open_all(context.open_topic) if context.is_lake() else []
     for other in topics:
-        if other.name != name and target.is_same(table, target.locate(other.log)):
-            raise Refused(
-                f"{table} is the published table of the topic {other.name}.",
-                effect=NOTHING_WRITTEN,
-                fix=f"Set that topic's {SETTING} to false first.",
-                name=ownership.NOT_MANAGED,
-            )
+        for aimed, published in target.list_published(other.log):
+            if other.name != name and target.is_same(table, published):
+                raise Refused(
+                    f"{table} is the {aimed.target.noun} of the topic {other.name}.",
+                    effect=NOTHING_WRITTEN,
+                    fix=f"Set that topic's {aimed.target.setting} to false first.",
+                    name=ownership.NOT_MANAGED,
+                )
     return topics
 
 

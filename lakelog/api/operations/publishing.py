@@ -1,19 +1,20 @@
-"""Publish a topic's live rows to a plain Delta table."""
+"""Publish a topic's live rows and its history to plain Delta tables."""
 
 from __future__ import annotations
 
 import logging
-from collections.abc import Mapping
+from collections.abc import Collection, Mapping
 from dataclasses import replace
 
 from lakelog.api.binding.context import TopicContext
 from lakelog.api.operations.quality import audit_topic
 from lakelog.api.operations.topics import reloading
-from lakelog.errors import InvalidConfig
+from lakelog.errors import InvalidConfig, LakelogError, extend_message
 from lakelog.latest.views import find_reader_view
+from lakelog.model import history_settings
 from lakelog.model.hints import command_hint
 from lakelog.model.results import Published, TopicStatus
-from lakelog.model.topic_properties import OWNED_TABLE, PUBLISHER
+from lakelog.model.targets import HISTORY, TARGETS
 from lakelog.publishing import expiry, ownership, publish, state, target
 from lakelog.publishing.ownership import Predecessor
 from lakelog.publishing.target import SETTING
@@ -35,8 +36,8 @@ def publish_topic(
     """Publish a version of the latest table, such as one that passed an audit. The default is the newest."""
     context.prepare_write()
     log = context.log
-    table = target.locate(log)
-    if table is None:
+    published = target.list_published(log)
+    if not published:
         hint = command_hint(f'configure({{"{SETTING}": True}})', "topic configure", log.name, f"{SETTING}=true")
         raise InvalidConfig(
             f"{log.name} has no published table. Run {hint} for one beside the topic, or give a path or a catalog name"
@@ -47,19 +48,28 @@ def publish_topic(
         if not overwrite:
             raise reloading.build_error(context)
         reloading.finish(context)
-    result = publish.publish(log, table, version=version, overwrite=overwrite, predecessor=predecessor)
-    if result.version is not None:
-        LOGGER.info(
-            "%s: published version %s to %s, version %s", log.name, result.source_version, table, result.version
-        )
-    return result
+    results: list[Published] = []
+    for aimed, table in published:
+        try:
+            result = publish.publish(aimed, table, version=version, overwrite=overwrite, predecessor=predecessor)
+        except LakelogError as error:
+            if results:
+                extend_message(error, after=f"This concerns only {table}; {results[0].table} is up to date.")
+            raise
+        if result.version is not None:
+            LOGGER.info(
+                "%s: published version %s to %s, version %s", log.name, result.source_version, table, result.version
+            )
+        results.append(result)
+    combined = Published.combine(results)
+    assert combined is not None
+    return combined
 
 
 def repair_published(context: TopicContext, *, version: int | None) -> Published | None:
-    """Publish a version again if the published table has rows that its history does not explain."""
-    table = target.locate(context.log)
-    problems, _ = verify_published(context.log)
-    return publish.publish(context.log, table, version=version, compare=True) if table and problems else None
+    """Publish a version again to each published table that has rows which its commits do not explain."""
+    wrong = [(aimed, table) for aimed, table in target.list_published(context.log) if verify_published(aimed)[0]]
+    return Published.combine([publish.publish(aimed, table, version=version, compare=True) for aimed, table in wrong])
 
 
 def publish_audited(context: TopicContext) -> Published | None:
@@ -68,7 +78,7 @@ def publish_audited(context: TopicContext) -> Published | None:
     Raises:
         GateFailed: It does not pass.
     """
-    if target.locate(context.log) is None:
+    if not target.is_published(context.log):
         return None
     return publish_topic(context, version=require_audit(context) if state.is_due(context.log) else None)
 
@@ -84,15 +94,18 @@ def require_audit(context: TopicContext) -> int | None:
 
 
 def add_status(context: TopicContext, status: TopicStatus) -> TopicStatus:
-    """Add the published table's lag, or else the view that readers query, to a topic's status."""
-    published = state.read_status(context.log, now=context.clock())
-    return replace(status, published=expiry.resolve_status(context.log, published), view=find_reader_view(context.log))
+    """Add the lag of the published tables, and the view that readers query, to a topic's status."""
+    published, history = (
+        expiry.resolve_status(aimed, state.read_status(aimed, now=context.clock()))
+        for aimed in map(context.log.aim_at, TARGETS)
+    )
+    return replace(status, published=published, history=history, view=find_reader_view(context.log))
 
 
 def take_over(
     new: TopicContext, old: TopicContext, renames: Mapping[str, str], *, version: int | None = None
 ) -> Published | None:
-    """Move the published table of one topic to another, which gives it its own columns. Can be repeated.
+    """Move the published tables of one topic to another, which gives them its own columns. Can be repeated.
 
     ``renames`` maps old columns to new ones. ``version`` is the new topic's version to publish, by default the newest.
 
@@ -100,23 +113,34 @@ def take_over(
         The new topic's first publish, or None if the old topic is not published, or no longer.
     """
     old.refresh()
-    table = target.locate(old.log)
-    if table is None:
+    published = target.list_published(old.log)
+    if not published:
         return None
     if reloading.is_reloading(new):
         raise reloading.build_error(new)
-    ownership.require_own_lake(old.log, table, state.read_state(old.log, table), overwrite=False)
-    # These show whose table it is if its history has expired.
-    recorded = {name: old.properties[name] for name in (OWNED_TABLE, PUBLISHER) if name in old.properties}
-    _store_setting(new, str(table), **recorded)
+    taken: dict[str, str] = {}
+    recorded: dict[str, str] = {}
+    for aimed, table in published:
+        ownership.require_own_lake(aimed, table, state.read_state(aimed, table), overwrite=False)
+        taken[aimed.target.setting] = str(table)
+        # These show whose table it is if its history has expired.
+        names = (aimed.target.owned, aimed.target.publisher)
+        recorded |= {name: old.properties[name] for name in names if name in old.properties}
+    _store_settings(new, taken, recorded)
     result = publish_topic(new, version=version, predecessor=Predecessor.of(old.log, renames))
     # A blank value would fall back to the lake's default.
-    _store_setting(old, "false")
+    _store_settings(old, detach(taken), {})
     return result
 
 
-def _store_setting(context: TopicContext, value: str, **properties: str) -> None:
+def detach(settings: Collection[str]) -> dict[str, str]:
+    """Return the values that turn off the tables of these settings. A topic that had a history table keeps its log."""
+    return dict.fromkeys(settings, "false") | ({history_settings.KEEP: "true"} if HISTORY.setting in settings else {})
+
+
+def _store_settings(context: TopicContext, settings: Mapping[str, str], properties: Mapping[str, str]) -> None:
     context.prepare_write()
-    if context.settings.get(SETTING) != value:
-        table_properties.change(context.spark, context.bronze, {PREFIX + SETTING: value, **properties})
+    if not settings.items() <= context.settings.items():
+        stored = {PREFIX + name: value for name, value in settings.items()}
+        table_properties.change(context.spark, context.bronze, {**stored, **properties})
         context.refresh()

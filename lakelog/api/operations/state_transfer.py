@@ -9,10 +9,12 @@ from lakelog.latest import bootstrap
 from lakelog.latest.bootstrap import Bootstrap
 from lakelog.latest.erasure import erased
 from lakelog.maintenance.transfer import export
+from lakelog.metadata.published_table import locate_history
 from lakelog.model.names import resolve_root
 from lakelog.model.ordering import OrderingRule
 from lakelog.model.positions import SnapshotPosition
 from lakelog.model.results import Exported
+from lakelog.model.warning import warn
 from lakelog.recovery.restore import plan
 from lakelog.snapshots import time_travel
 from lakelog.snapshots.time_travel import Point
@@ -42,6 +44,12 @@ def export_topic(context: TopicContext, directory: str | os.PathLike[str], snaps
     merged = plan.read_progress_from(context.log, resolved)
     start = bootstrap.describe_progress(merged, at) if isinstance(at, int) else _resolve_position(context, at)
     erasures = erased.read_erasures(context.spark, context.root, context.uuid)
+    if (table := locate_history(context.log)) is not None:
+        warn(
+            "an export has no records from before its snapshot, so the history of an imported topic starts with that"
+            f" snapshot's rows. To keep the earlier periods, back up {table} or the whole lake.",
+            subject=context.name,
+        )
     with time_travel.translate_read_errors(lambda _: [context.log], [at], context.name):
         return export.export(
             context.log,

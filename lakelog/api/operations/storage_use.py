@@ -9,6 +9,7 @@ from dataclasses import replace
 from lakelog.errors import Damaged, InvalidRequest, NotFound, NotReady
 from lakelog.model.names import TableRef
 from lakelog.model.results import TableStorage, TopicStatus
+from lakelog.model.targets import HISTORY
 from lakelog.model.topic_log import TopicLog
 from lakelog.publishing import target
 from lakelog.storage import catalog_files
@@ -23,8 +24,10 @@ MAX_MEASURED_FILES = 200_000
 def add_storage(log: TopicLog, status: TopicStatus) -> TopicStatus:
     """Measure the tables that exist and can be read. Cost: one metadata query each, and a listing on a local disk."""
     tables = {"log": log.table, "latest": log.silver, "quarantine": log.quarantine}
-    if status.published is not None and status.published.version is not None and (published := target.locate(log)):
-        tables["published"] = published
+    for aimed, published in target.list_published(log):
+        lag = status.history if aimed.target == HISTORY else status.published
+        if lag is not None and lag.version is not None:
+            tables[aimed.target.directory] = published
     measured = {}
     with catalog_files.reading_files():
         for role, table in tables.items():

@@ -361,6 +361,8 @@ def print_topic_deleted(result: TopicDeleted) -> None:
     print_line(f"{action} topic {result.topic}: {', '.join(result.tables) or 'no tables remained'}")
     if result.published:
         print_message(f"The published table {result.published} stays, with its rows. Drop it if nobody needs it.")
+    if result.history:
+        print_message(f"The history table {result.history} stays, as the only copy of the topic's history.")
 
 
 def print_topic_warnings(result: TopicDescription) -> None:

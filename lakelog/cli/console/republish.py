@@ -20,10 +20,10 @@ if TYPE_CHECKING:
 
 def announce_publish(lake: BaseLake, topics: Sequence[str], *, no_publish: bool) -> None:
     """Say in a preview what would happen to the published tables."""
-    from lakelog.publishing.target import locate
+    from lakelog.publishing.target import list_published
 
     for name in topics:
-        if (table := locate(lake.topic(name).log)) is not None:
+        for _, table in list_published(lake.topic(name).log):
             action = "would keep the current rows in" if no_publish else "would then audit, and publish to"
             output.print_message(f"{name}: {action} {table}")
 

@@ -14,6 +14,7 @@ from lakelog.model.dependencies import describe_wait
 from lakelog.model.hints import cli_hint
 from lakelog.model.results import BROKEN, FAILED, INTERRUPTED
 from lakelog.model.results.steps import describe_unloaded_files
+from lakelog.model.targets import CURRENT, HISTORY
 from lakelog.model.text import drop_subject, format_count, format_size, hints_for_topic
 
 if TYPE_CHECKING:
@@ -111,12 +112,12 @@ def print_status(
             output.print_message(
                 f"{topic.topic}: the {topic.intent} operation is unfinished. The next write will complete it."
             )
-        if topic.published is not None and topic.published.foreign_commits:
-            output.print_message(
-                f"{topic.topic}: another writer changed {topic.published.table} in"
-                f" {topic.published.foreign_commits[-1]}. To discard that change, run"
-                f" {cli_hint('publish', topic.topic, overwrite=True)}."
-            )
+        for published in (topic.published, topic.history):
+            if published is not None and published.foreign_commits:
+                output.print_message(
+                    f"{topic.topic}: another writer changed {published.table} in {published.foreign_commits[-1]}."
+                    f" To discard that change, run {cli_hint('publish', topic.topic, overwrite=True)}."
+                )
         for problem in freshness[topic.topic].unreadable if topic.topic in freshness else ():
             output.print_message(f"{topic.topic}: {problem}")
         for sentence in describe_lost_files(topic.topic, topic.lost_files):
@@ -133,6 +134,8 @@ def print_status(
             output.print_line(f"{topic.topic}: {sentence}")
         if topic.published is not None:
             output.print_line(f"{topic.topic}: {describe_published(topic.published)}.")
+        if topic.history is not None:
+            output.print_line(f"{topic.topic}: {describe_published(topic.history, is_history=True)}.")
         if topic.view is not None:
             output.print_line(f"{topic.topic}: no published table; query the view {topic.view}.")
         if hidden := [f"{name} {row[name]}" for name in omitted if row[name] != "-"]:
@@ -185,19 +188,20 @@ def describe_freshness(topic: str, freshness: Freshness | None) -> list[str]:
     return sentences
 
 
-def describe_published(published: PublishedStatus) -> str:
-    """Describe how far the published table is behind."""
+def describe_published(published: PublishedStatus, *, is_history: bool = False) -> str:
+    """Describe how far the published table or the history table is behind."""
+    target = HISTORY if is_history else CURRENT
     records = published.unpublished_records
     age = published.unpublished_age_ms
     behind = f"is {format_count(records, 'record')} behind" if records else "is behind"
     states = {
-        "current": "matches the latest table",
+        "current": f"matches {target.source_noun}",
         "behind": behind + ("" if age is None else f", for {output.format_duration(age)}"),
         "changed": "was changed by another writer",
         "unpublished": "awaits its first publish",
         "unknown": "could not be read; try --engine spark",
     }
-    return f"the published table {published.table} {states[published.state]}"
+    return f"the {target.noun} {published.table} {states[published.state]}"
 
 
 def describe_storage(tables: Mapping[str, TableStorage]) -> str:
@@ -238,7 +242,7 @@ def describe_state(topic: TopicStatus, freshness: Freshness | None) -> str:
     from lakelog.job.reporting.freshness import KILLED, Freshness
 
     freshness = freshness or Freshness()
-    published = None if topic.published is None else topic.published.state
+    published = None if topic.publish_lag is None else topic.publish_lag.state
     if topic.intent is not None:
         return f"{topic.intent} pending"
     if topic.pause is not None:
@@ -306,7 +310,7 @@ def _build_status_row(topic: TopicStatus | TopicFailure, freshness: Freshness | 
         "backlog": format_backlog(freshness),
         "unmerged": topic.unmerged_records,
         "waiting": output.format_duration(topic.unmerged_age_ms),
-        "unpublished": format_unpublished(topic.published),
+        "unpublished": format_unpublished(topic.publish_lag),
         "live": topic.live,
         "tombstones": topic.tombstones,
         "records": topic.records,

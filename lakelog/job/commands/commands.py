@@ -23,7 +23,7 @@ from lakelog.job.interrupt import Signals, translate_environment
 from lakelog.log.ledger import InputToken
 from lakelog.model.checks import build_report, list_failed
 from lakelog.model.text import hints_for_topic
-from lakelog.publishing.target import locate
+from lakelog.publishing.target import is_published
 from lakelog.storage.activity import print_activity, print_progress
 from lakelog.storage.local_spark.crashes import translate_crash, translate_crashes
 
@@ -284,7 +284,7 @@ def _publish(work: JobContext) -> Outcome:
         work,
         "published",
         lambda topic: topic.publish(overwrite=work.given.overwrite),
-        lambda topic: locate(topic.log) is not None,
+        lambda topic: is_published(topic.log),
     )
 
 

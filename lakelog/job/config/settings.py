@@ -55,6 +55,7 @@ from lakelog.model.declarations import TopicDeclaration
 from lakelog.model.hints import command_hint
 from lakelog.model.names import TableRef, get_scheme, resolve_root, to_local_path
 from lakelog.model.ordering import add_order_by
+from lakelog.model.targets import TABLE_SETTINGS, TARGETS
 from lakelog.model.toml_tables import SettingType, flatten_table, validate_table
 from lakelog.model.transform import TRANSFORM_ARGS
 from lakelog.publishing import target
@@ -275,7 +276,7 @@ class Settings:
 
     def open_session(self) -> SparkSession:
         """Return the Databricks, spark-submit or active session, or start a local one with these settings."""
-        published = [str(topic.settings.get("publish.table")) for topic in self.topics.values()]
+        published = [str(topic.settings.get(name)) for topic in self.topics.values() for name in TABLE_SETTINGS]
         provided = get_launcher_session() or databricks_connect.connect(self.root or "")
         return provided or local_session(
             master=self.master,
@@ -307,10 +308,12 @@ class Settings:
         return lake
 
     def _list_published(self) -> list[TableRef]:
-        settings = {name: str(topic.settings.get(target.SETTING, "")) for name, topic in self.topics.items()}
-        return [
-            table for name, text in settings.items() if (table := target.resolve(None, self.lake_root(), name, text))
+        tables = [
+            target.resolve(None, self.lake_root(), name, str(topic.settings.get(kind.setting, "")), kind)
+            for name, topic in self.topics.items()
+            for kind in TARGETS
         ]
+        return [table for table in tables if table is not None]
 
     def open_native(self) -> BaseLake:
         """Open the lake read-only, without a Spark session.

@@ -136,7 +136,7 @@ def _check_published(topic: Topic) -> list[str]:
     """Report lost files of the published table. Its history does not show them, so idle runs go on succeeding."""
     try:
         with hints_for_topic(topic.name):
-            damage.require_undamaged([damage.find_published_damage(topic.log)])
+            damage.require_undamaged(damage.list_published_damage(topic.log))
     except LakelogError as error:
         return [str(error)]
     return []

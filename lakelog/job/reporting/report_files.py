@@ -109,7 +109,9 @@ def _collect_samples(run: Run, previous: Sequence[Sample]) -> Samples:
     limits = [] if run.max_staleness_ms is None else [run.max_staleness_ms / 1000]
     if not run.steps:
         limits = [sample.value for sample in earlier if (sample.name, sample.labels) == (MAX_STALENESS, labels)]
-    lags = [run.published] if run.published and run.published["state"] != "unknown" else []
+    known = [lag for lag in (run.published, run.history) if lag and lag["state"] != "unknown"]
+    # Of two tables, the gauges show the one that is further behind.
+    lags = sorted(known, key=lambda lag: (lag["unpublished_records"] or 0, lag["unpublished_age_ms"] or 0))[-1:]
     pauses = [run.pause.since.timestamp()] if run.pause and run.pause.since else []
     own = [sample for sample in earlier if sample.labels.get("root") == root]
     # A continuous run writes a report again while its topic waits for a retry.

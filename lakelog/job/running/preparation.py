@@ -26,9 +26,9 @@ from lakelog.model.arguments import is_int
 from lakelog.model.durations import parse_duration_ms
 from lakelog.model.hints import command_hint, name_option, spell_option
 from lakelog.model.snapshot_id import check_name
+from lakelog.model.targets import TABLE_SETTINGS
 from lakelog.model.text import choose_hint, hints_for_topic
 from lakelog.model.warning import warn
-from lakelog.publishing.target import SETTING
 from lakelog.sources.protocol import Source
 from lakelog.storage.home import is_same_location
 from lakelog.storage.local_spark.log_store import LOCAL_LOG_STORE
@@ -175,20 +175,21 @@ def _require_table_in_project(settings: Settings, topic: Topic) -> None:
     if settings.file is None or root is None or topic.name not in settings.topics:
         return
     folder = settings.file.parent.resolve()
-    declared = str(settings.topics[topic.name].settings.get(SETTING, ""))
-    stored = topic.config.text(SETTING)
-    if not root.resolve().is_relative_to(folder) or not declared.startswith(f"{folder}/"):
-        return
-    former = stored.removesuffix(declared.removeprefix(str(folder)))
-    if former != stored and not former.startswith(f"{folder}/") and not is_same_location(former, str(folder)):
-        raise Refused(
-            f"{topic.name} would publish to {stored}, but {settings.file} names {declared}. The project was probably"
-            " copied or moved.",
-            effect=NOTHING_WRITTEN,
-            fix=f"Run {settings.apply_hint}.",
-            name="TABLE_NOT_MANAGED",
-            table=stored,
-        )
+    for setting in TABLE_SETTINGS:
+        declared = str(settings.topics[topic.name].settings.get(setting, ""))
+        stored = topic.config.text(setting)
+        if not root.resolve().is_relative_to(folder) or not declared.startswith(f"{folder}/"):
+            continue
+        former = stored.removesuffix(declared.removeprefix(str(folder)))
+        if former != stored and not former.startswith(f"{folder}/") and not is_same_location(former, str(folder)):
+            raise Refused(
+                f"{topic.name} would publish to {stored}, but {settings.file} names {declared}. The project was"
+                " probably copied or moved.",
+                effect=NOTHING_WRITTEN,
+                fix=f"Run {settings.apply_hint}.",
+                name="TABLE_NOT_MANAGED",
+                table=stored,
+            )
 
 
 def explain_failure(settings: Settings, caller: Caller, topic: str | None, caught: BaseException) -> LakelogError:

@@ -38,6 +38,7 @@ from lakelog.model.records import as_datetime
 from lakelog.model.results import DONE, FAILED, INTERRUPTED, NOTHING, SKIPPED, WAITING, Pause, Result, Run, Step
 from lakelog.model.results.runs import Schedule, TableState
 from lakelog.model.retry import follow_retries
+from lakelog.model.targets import CURRENT, HISTORY, Target
 from lakelog.model.text import hints_for_topic
 from lakelog.model.warning import log_warning, record_warnings, warn
 from lakelog.publishing import state as publishing
@@ -161,7 +162,7 @@ def execute(engines: Engines, request: RunRequest, signals: Signals, *, defers: 
         error = request.as_error(caught)
     work = state.work
     after: TableState = {}
-    published = None
+    published: dict[Target, dict[str, Any]] = {}
     if work is not None and not signals.session_ended():
         after = state.before if work.is_idle and error is None else _read_state(work)
         published = _read_published(work)
@@ -191,7 +192,8 @@ def execute(engines: Engines, request: RunRequest, signals: Signals, *, defers: 
         lease=None if state.lease is None else state.lease.number,
         config=request.lookup.file,
         schedule={} if work is None else _pass_on(work, state.before, after),
-        published=published,
+        published=published.get(CURRENT),
+        history=published.get(HISTORY),
         warnings=state.warnings,
         pause=state.pause,
         waiting_for=waiting_for,
@@ -346,8 +348,7 @@ def _has_pending_changes(work: RunContext, state: _RunState) -> bool:
     """Return whether records wait for a merge, or a change such as a revert waits for its publish."""
     if state.counts["appended"] or state.before.get("ends") != state.before.get("merged"):
         return True
-    published = _read_published(work)
-    return published is not None and published["state"] == "behind"
+    return any(lag["state"] == "behind" for lag in _read_published(work).values())
 
 
 def _open_topic(engines: Engines, request: RunRequest, state: _RunState) -> RunContext:
@@ -370,17 +371,15 @@ def _read_state(work: RunContext) -> TableState:
     return state or ({} if work.started is None else read_topic_state(work.started))
 
 
-def _read_published(work: RunContext) -> dict[str, Any] | None:
-    """Return the published table's lag, which matters most after a failed audit. This never starts Spark."""
-    if work.published is not None:
-        return work.published.to_dict()
+def _read_published(work: RunContext) -> dict[Target, dict[str, Any]]:
+    """Return the lag of each published table, which matters most after a failed audit. This never starts Spark."""
     topic = work.started or work.reader
     try:
-        status = publishing.read_status(topic.log, now=topic.clock())
+        statuses = work.published or publishing.read_statuses(topic.log, now=topic.clock())
     except Exception as error:
         LOGGER.debug("%s: cannot read the published table's state: %s", topic.name, error)
-        return None
-    return None if status is None else status.to_dict()
+        return {}
+    return {target: status.to_dict() for target, status in statuses.items()}
 
 
 def _load_previous_schedule(work: RunContext, held: Lease) -> None:

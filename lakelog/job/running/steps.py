@@ -29,10 +29,11 @@ from lakelog.model.dependencies import advise_on_wait, describe_wait
 from lakelog.model.results import DONE, FAILED, NOTHING, SKIPPED, Cleaned, Merged, Pause, Published, PublishedStatus
 from lakelog.model.results.erasure import OLD_RECORDS
 from lakelog.model.results.runs import Schedule
+from lakelog.model.targets import Target
 from lakelog.model.text import format_count
 from lakelog.model.warning import log_warning, warn
 from lakelog.publishing import target
-from lakelog.publishing.state import read_status as read_published_status
+from lakelog.publishing.state import read_statuses as read_published_statuses
 from lakelog.quality import findings, suite_loader
 from lakelog.snapshots import take
 from lakelog.sources.append import append_from
@@ -82,7 +83,7 @@ class RunContext:
         checked: The versions of bronze and silver at which nothing was left to merge or clean.
         audited: The version of the latest table that this run audited, or the previous cycle of a continuous run.
         started: The topic on Spark, or None if no step has needed it yet.
-        published: The state of the published table, if the run found nothing to publish.
+        published: The state of each published table, by its target, if the run found nothing to publish.
         waiting_for: The topics for which the sources have to wait, each with the reason.
     """
 
@@ -97,7 +98,7 @@ class RunContext:
     audited: int | None = None
     merged: Merged | None = None
     started: Topic | None = None
-    published: PublishedStatus | None = None
+    published: dict[Target, PublishedStatus] = field(default_factory=dict)
     waiting_for: Mapping[str, str] = field(default_factory=dict)
 
     def start_spark(self) -> Topic:
@@ -338,34 +339,36 @@ def check(work: RunContext, on_progress: ProgressCallback) -> StepResult:
 
 
 def publish(work: RunContext, on_progress: ProgressCallback) -> StepResult | None:
-    """Publish the version that passed the audit, if the topic has a published table."""
-    table = target.locate(work.reader.log)
-    if table is None:
+    """Publish the version that passed the audit, if the topic has a published table or a history table."""
+    published = target.list_published(work.reader.log)
+    if not published:
         return None
     context = (work.started or work.reader)._context
     if reloading.is_reloading(context):
         log_warning("%s", reloading.build_error(context))
         return StepResult(SKIPPED, why="the replaced topic is not loaded completely")
-    # No guard protects this table, so it is read only now, just before the publish.
-    commit_cache.watch(work.reader.log.spark, table)
-    # Others can change or drop the table, so the previous run's report says nothing about it.
-    status = work.inspect(lambda topic: read_published_status(topic.log, now=topic.clock()))
+    # No guard protects these tables, so they are read only now, just before the publish.
+    for _, table in published:
+        commit_cache.watch(work.reader.log.spark, table)
+    # Others can change or drop them, so the previous run's report says nothing about them.
+    statuses = work.inspect(lambda topic: read_published_statuses(topic.log, now=topic.clock()))
     result = None
-    if status is not None and status.state == "current":
-        work.published = status
+    if statuses and all(status.state == "current" for status in statuses.values()):
+        work.published = statuses
     else:
         with translate_crashes():
             result = publishing.publish_topic(work.start_spark()._context, version=work.audited)
-    repair = _prove_published(work, is_compared=result is not None and result.method in ("compare", "rewrite"))
+    is_compared = result is not None and all(part.method in ("compare", "rewrite") for part in result.split())
+    repair = _prove_published(work, is_compared=is_compared)
     counts = {"published": _count_rows(result) + _count_rows(repair), "missed": _count_rows(repair)}
     result = repair or result
-    if result is None or result.version is None:
+    if result is None or all(part.version is None for part in result.split()):
         return StepResult(NOTHING, result and result.to_dict(), "nothing to publish")
     return StepResult(DONE, result.to_dict(), counts=counts)
 
 
 def _prove_published(work: RunContext, *, is_compared: bool) -> Published | None:
-    """Extend a source's regular comparison to the published table. Return the repair, if it needed one."""
+    """Extend a source's regular comparison to the published tables. Return the repair, if it needed one."""
     now = work.reader.clock()
     compared = work.schedule.get("compared_at", 0)
     due = [time for source in work.sources if (time := source.find_due_time(compared)) is not None]
@@ -373,21 +376,22 @@ def _prove_published(work: RunContext, *, is_compared: bool) -> Published | None
         return None
     repair = None
     if not is_compared:
-        work.published = None
+        work.published = {}
         with translate_crashes(), commit_cache.read_afresh():
             repair = publishing.repair_published(work.start_spark()._context, version=work.audited)
     work.schedule["compared_at"] = now
-    if repair is not None and (wrong := _count_rows(repair)):
-        warn(
-            f"{repair.topic}: the published table {repair.table} had {format_count(wrong, 'wrong row')}"
-            f" ({repair.inserted:,} missing, {repair.deleted:,} extra, {repair.updated:,} different). They were"
-            " repaired. Its history does not show the change, so look for something that edits its files."
-        )
+    for part in repair.split() if repair else ():
+        if wrong := _count_rows(part):
+            warn(
+                f"{part.topic}: the published table {part.table} had {format_count(wrong, 'wrong row')}"
+                f" ({part.inserted:,} missing, {part.deleted:,} extra, {part.updated:,} different). They were"
+                " repaired. Its history does not show the change, so look for something that edits its files."
+            )
     return repair
 
 
 def _count_rows(result: Published | None) -> int:
-    return 0 if result is None else result.inserted + result.updated + result.deleted
+    return 0 if result is None else sum(part.inserted + part.updated + part.deleted for part in result.split())
 
 
 def maintain(work: RunContext, on_progress: ProgressCallback) -> StepResult | None:

@@ -38,7 +38,8 @@ class Erased(Result):
         digest: The digest of the key, or of the list of keys.
         erased_at: The time of the earliest erasure of any of the keys, or None if no key has been erased.
         removed: Row counts for ``log``, ``silver``, ``quarantine`` and ``exports``, and for the ``verdicts`` and
-            ``runs`` whose texts may have quoted the key. ``published`` is present if the topic has such a table.
+            ``runs`` whose texts may have quoted the key. ``published`` and ``history`` are present if the topic
+            has such tables.
         was_live: A key had a live row.
         snapshots: The snapshots that were rewritten as separate tables without the key.
         held: The places that still contain a key. While the tables have a key, a dry run lists only the places that

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field, replace
 from typing import TYPE_CHECKING, Any
 
@@ -27,6 +28,8 @@ class Published(Result):
         deleted: Rows deleted, except by a rewrite.
         method: ``incremental`` applied only the changed keys. ``compare`` joined both tables, as after a rebuild.
             ``rewrite`` wrote all rows, as into an empty table. None if there was nothing to publish.
+        history: The same for the history table, if the topic publishes both tables. If it publishes only its history,
+            the other attributes describe that table.
     """
 
     topic: str
@@ -37,9 +40,27 @@ class Published(Result):
     updated: int = 0
     deleted: int = 0
     method: str | None = None
+    history: Published | None = None
+
+    @classmethod
+    def combine(cls, results: Sequence[Published]) -> Published | None:
+        """Combine the results for a topic's one or two tables. Return None if there is none."""
+        return replace(results[0], history=results[1]) if len(results) > 1 else next(iter(results), None)
+
+    @classmethod
+    def from_dict(cls, report: Mapping[str, Any]) -> Published:
+        """Convert the result of ``to_dict()`` back."""
+        history = report.get("history")
+        return cls(**{**report, "history": history and cls.from_dict(history)})
+
+    def split(self) -> list[Published]:
+        """List the result of each table."""
+        return [self] if self.history is None else [replace(self, history=None), self.history]
 
     def summarize(self) -> str:
         """Describe the result in one line."""
+        if self.history is not None:
+            return "; ".join(part.summarize() for part in self.split())
         if self.version is None:
             return f"nothing to publish; {self.table} is up to date"
         changes = f"{self.inserted:,} inserted, {self.updated:,} updated, {self.deleted:,} deleted"

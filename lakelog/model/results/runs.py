@@ -148,6 +148,7 @@ class Run(Result):
             ``idle_until``, ``maintained_at``, ``compared_at`` (all in epoch milliseconds), ``compacted_version``
             and ``cleaning`` (what the clean step read).
         published: The lag of the published table afterwards, with the fields of `PublishedStatus`, if there is one.
+        history: The same for the history table.
         backlog: What each source still had to load afterwards: its ``source``, the ``unit`` and the ``count``. A
             source that could not be measured is left out. A JDBC source adds its ``verified_at``, and a replication
             slot its ``retained_bytes``.
@@ -188,6 +189,7 @@ class Run(Result):
     pause: Pause | None = None
     view: str | None = None
     waiting_for: dict[str, str] = field(default_factory=dict)
+    history: dict[str, Any] | None = None
 
     @property
     def is_idle(self) -> bool:
@@ -219,6 +221,8 @@ def _render_run(run: Run) -> str:
         notes.append(f"Error: {run.error['message']}")
     if run.published:
         notes.append(f"Published table: {run.published['table']} ({run.published['state']})")
+    if run.history:
+        notes.append(f"History table: {run.history['table']} ({run.history['state']})")
     if run.view:
         notes.append(f"View: {run.view}")
     heading = f"<p><b>{html.escape(run.topic)}</b>: {run.outcome} in {run.seconds:.1f} s</p>"

@@ -84,13 +84,15 @@ class TopicStatus(Result):
         good_version: The newest version of the latest table that passed an audit.
         cleaning: The log cleaner's backlog.
         published: The lag of the published table, if the topic has one.
-        storage: The bytes of the ``log``, ``latest``, ``published`` and ``quarantine`` tables, if they were asked for.
+        storage: The bytes of the ``log``, ``latest``, ``published``, ``history`` and ``quarantine`` tables, if they
+            were asked for.
         lost_files: The files whose records a restore removed, and which have left their source's directory.
         pause: Since when and why runs skip the topic, if it is paused.
         view: The catalog view that readers query, if the topic has no published table.
         erasures: The erasures whose keys may still be in old files, oldest first.
         quarantined: The number of records in the quarantine.
         quarantined_age_ms: How long the oldest of those records has been there.
+        history: The lag of the history table, if the topic has one.
     """
 
     _SHOWN = (
@@ -134,3 +136,10 @@ class TopicStatus(Result):
     erasures: list[OpenErasure] = field(default_factory=list)
     quarantined: int = 0
     quarantined_age_ms: int | None = None
+    history: PublishedStatus | None = None
+
+    @property
+    def publish_lag(self) -> PublishedStatus | None:
+        """Of ``published`` and ``history``, the one that needs attention first."""
+        urgency = ["changed", "behind", "unpublished", "unknown", "current"]
+        return min(filter(None, (self.published, self.history)), key=lambda lag: urgency.index(lag.state), default=None)

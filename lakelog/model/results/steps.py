@@ -56,7 +56,7 @@ def summarize_step(result: Step) -> str:
                 f"compacted {format_count(sum(removed for removed, _ in report['files'].values()), 'file')},"
                 f" vacuumed {format_count(len(report['vacuumed']), 'table')}"
             ),
-            "publish": lambda: Published(**report).summarize(),
+            "publish": lambda: Published.from_dict(report).summarize(),
             "check": lambda: f"{report['outcome']}, version {report['version']}",
         }[result.step]()
     if result.step == "append":

@@ -35,12 +35,14 @@ class TopicDeleted(Result):
 
     Attributes:
         published: Its published table, which is left in place with its rows.
+        history: Its history table, which is left in place too.
     """
 
     topic: str
     tables: list[str]
     dry_run: bool
     published: str | None = None
+    history: str | None = None
 
 
 @dataclass(frozen=True)

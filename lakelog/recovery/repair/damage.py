@@ -86,6 +86,11 @@ def find_published_damage(log: TopicLog) -> Survey | None:
     return survey if survey is not None and survey.problems else None
 
 
+def list_published_damage(log: TopicLog) -> list[Survey | None]:
+    """Return the result of `find_published_damage` for each of the topic's published tables."""
+    return [find_published_damage(aimed) for aimed, _ in target.list_published(log)]
+
+
 def require_undamaged(surveys: Iterable[Survey | None]) -> None:
     """Raise `Damaged` for the first of these damaged tables."""
     for survey in filter(None, surveys):
@@ -94,7 +99,7 @@ def require_undamaged(surveys: Iterable[Survey | None]) -> None:
 
 def require_whole(log: TopicLog, properties: Mapping[str, str]) -> None:
     """Raise `Damaged` if a table of the topic has lost a file, if its tables disagree, or if bookkeeping is lost."""
-    require_undamaged([*find_damage(log.spark, log.root, log.name).values(), find_published_damage(log)])
+    require_undamaged([*find_damage(log.spark, log.root, log.name).values(), *list_published_damage(log)])
     merged = read_progress(log)
     end = read_log_end(log, pin=True)
     if end.intent is None:

@@ -23,6 +23,7 @@ from lakelog.maintenance.delete import read_topic_uuid
 from lakelog.model.hints import copy_hint
 from lakelog.model.names import quote_identifier
 from lakelog.model.records import format_ddl
+from lakelog.model.targets import TABLE_SETTINGS
 from lakelog.model.topic_properties import REBUILD_PLAN as PLAN
 from lakelog.model.topic_properties import Operation, select_kept
 from lakelog.model.warning import omit_warnings
@@ -37,7 +38,7 @@ if TYPE_CHECKING:
 
 TEMPORARY_NAME = re.compile(r".+_rebuild_[0-9a-f]{12}")
 # The temporary topic is neither published nor loaded. A suite for the old columns must not stop the copy back.
-SUSPENDED = {"publish.table": "false", "replica.of": "", "quality.suites": ""}
+SUSPENDED = {**dict.fromkeys(TABLE_SETTINGS, "false"), "replica.of": "", "quality.suites": ""}
 NOTICE = (
     "The topic was rebuilt with these columns, and its published table gets them. Earlier records were converted."
     " Snapshots, table versions and consumer positions start again."

@@ -15,7 +15,7 @@ from lakelog.metadata.tail import read_log_end
 from lakelog.model.positions import SnapshotPosition
 from lakelog.model.results import Verified
 from lakelog.model.text import hints_for_topic
-from lakelog.publishing.verify import verify_published
+from lakelog.publishing.verify import verify_all_published
 from lakelog.recovery.repair import damage
 from lakelog.snapshots import time_travel
 from lakelog.storage.lost_executors import survives_lost_executors
@@ -27,16 +27,16 @@ if TYPE_CHECKING:
 
 @survives_lost_executors
 def verify_topic(context: TopicContext, *, sample: float) -> Verified:
-    """Check the tables' files and the log, recompute the latest table and compare the published one. Writes nothing."""
+    """Check the tables' files and the log, recompute the latest table and compare what is published. Read-only."""
     with hints_for_topic(context.name), translate_errors(context.name):
         for topic in (None, context.name):
             damage.require_undamaged(damage.find_damage(context.spark, context.root, topic).values())
         context.refresh()
         log = context.log
-        damage.require_undamaged([damage.find_published_damage(log)])
+        damage.require_undamaged(damage.list_published_damage(log))
         result = verify.verify(log, load_snapshots(context), sample)
         # Comparing with a damaged latest table would only repeat its problems.
-        problems, warnings = verify_published(log, sample=sample) if result.ok else (result.problems, [])
+        problems, warnings = verify_all_published(log, sample=sample) if result.ok else (result.problems, [])
         if result.ok:
             try:
                 damage.require_bookkeeping(log, read_log_end(log, pin=True), context.properties)

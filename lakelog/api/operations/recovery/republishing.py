@@ -12,7 +12,7 @@ from lakelog.latest.views import find_reader_view
 from lakelog.model.loads import Reverted
 from lakelog.model.results import Published, Restored
 from lakelog.model.warning import warn
-from lakelog.publishing import state, target
+from lakelog.publishing import state
 from lakelog.storage.local_spark.crashes import translate_crashes
 
 Change = TypeVar("Change", Restored, Reverted)
@@ -48,10 +48,10 @@ def conclude(context: TopicContext, change: Change, *, publish: bool | None) -> 
         except LakelogError as error:
             error.details = {**error.details, "change": change.to_dict()}
             raise
-    if publish is None and state.is_due(context.log):
+    if publish is None and (due := state.list_due(context.log)):
         warn(
-            f"readers of {target.locate(context.log)} still see the earlier rows, until the next run. To audit and"
-            " publish now, repeat the call with publish=True.",
+            f"readers of {' and '.join(map(str, due))} still see the earlier rows, until the next run. To audit"
+            " and publish now, repeat the call with publish=True.",
             subject=context.name,
         )
     return change

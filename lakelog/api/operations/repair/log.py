@@ -46,7 +46,7 @@ def refill_log(context: TopicContext, plan: RepairPlan) -> None:
     log = context.log
     shortfall = refill.find_shortfall(log)
     # A RESTORE or DELETE is deliberate. It needs no question unless readers of a published table would lose rows.
-    if shortfall is None or (shortfall.is_manual and target.locate(log) is None):
+    if shortfall is None or (shortfall.is_manual and not target.is_published(log)):
         return
     is_choice = not shortfall.losses
     problem = shortfall.problem + (refill.describe_missing_rows(log, shortfall) if is_choice else "")

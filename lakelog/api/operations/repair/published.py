@@ -1,4 +1,7 @@
-"""The last stage of a repair: keep what only the published table has, and write again what it has lost."""
+"""The last stage of a repair: keep what only the published table has, and write again what it has lost.
+
+The history table is written again in the same way. It cannot supply records, because it has only their periods.
+"""
 
 from __future__ import annotations
 
@@ -18,8 +21,9 @@ from lakelog.latest import rebuild
 from lakelog.latest.erasure import erased
 from lakelog.log.append import AppendOptions
 from lakelog.model.names import TableRef
+from lakelog.model.targets import CURRENT, Target
 from lakelog.model.text import format_count
-from lakelog.model.topic_properties import OWNED_TABLE
+from lakelog.model.topic_log import TopicLog
 from lakelog.publishing import ownership, publish, survivors, target
 from lakelog.publishing.attempt import Attempt
 from lakelog.publishing.state import TableState, find_pending, read_state
@@ -38,30 +42,30 @@ STREAMS_CONTINUE = (
 )
 
 
-def repair_published(context: TopicContext, plan: RepairPlan) -> None:
-    """Repair the published table, if it is this topic's. Another writer's changes are only reported.
+def repair_published(context: TopicContext, plan: RepairPlan, kind: Target) -> None:
+    """Repair one of the published tables, if it is this topic's. Another writer's changes are only reported.
 
     Raises:
         GateFailed: The table needs rows that do not pass the audit.
     """
-    log = context.log
+    log = context.log.aim_at(kind)
     table = target.locate(log)
     if table is None:
         return
     surveyed = survey_table(log.spark, table)
     if surveyed is None and (unreadable := spark_only.find_problem(log.spark, table)):
-        _rewrite_through_spark(context, plan, table, unreadable)
+        _rewrite_through_spark(context, log, plan, table, unreadable)
         return
     survey = surveyed if surveyed is not None and surveyed.problems else None
-    version = None if survey is None else _salvage(context, plan, survey)
+    version = None if survey is None else _salvage(context, log, plan, survey)
     state = read_state(log, table)
-    is_owned = OWNED_TABLE in context.properties if state is None else ownership.is_owned(log, table, state)
+    is_owned = kind.owned in context.properties if state is None else ownership.is_owned(log, table, state)
     if not is_owned or ownership.find_other_lake(log, table, state) or reloading.is_reloading(context):
         return
     is_incomplete = state is None or any(map(Loss.parse, state.foreign))
     if is_incomplete and survey is None:
         problem = "does not exist" if state is None else "lacks the rows of its lost files"
-        plan.approve([f"the published table {table} {problem}"], "publish its rows again")
+        plan.approve([f"the {kind.noun} {table} {problem}"], "publish its rows again")
         drop_if_empty(log.spark, table)
     if state is not None and not all(map(Loss.parse, state.foreign)):
         changed = ownership.build_changed_error(log, table, state)
@@ -70,20 +74,21 @@ def repair_published(context: TopicContext, plan: RepairPlan) -> None:
         plan.warnings.append(str(changed))
         return
     is_rewound = plan.rewind and bool(plan.problems)
-    if (state is not None and _keep_survivors(context, plan, table, state)) or is_rewound:
+    has_survivors = kind == CURRENT and state is not None and _keep_survivors(context, plan, table, state)
+    if has_survivors or is_rewound:
         version = publishing.require_audit(context)
     elif survey is None and is_incomplete:
-        published = _find_published_version(context, table)
+        published = _find_published_version(log, table)
         version = publishing.require_audit(context) if published is None else published
         plan.warnings.append((RESTART_ALL if published is None else RESTART_FAILED).format(table=table))
     elif survey is None:
         plan.warnings += [] if plan.problems else verify_published(log)[0]
         return
-    _publish(context, plan, table, version, overwrite=is_incomplete or plan.rewind)
+    _publish(log, plan, table, version, overwrite=is_incomplete or plan.rewind)
 
 
-def _publish(context: TopicContext, plan: RepairPlan, table: TableRef, version: int | None, *, overwrite: bool) -> None:
-    written = publish.publish(context.log, table, version=version, overwrite=overwrite, compare=True)
+def _publish(log: TopicLog, plan: RepairPlan, table: TableRef, version: int | None, *, overwrite: bool) -> None:
+    written = publish.publish(log, table, version=version, overwrite=overwrite, compare=True)
     plan.done.append(
         f"published {format_count(written.inserted + written.updated + written.deleted, 'row')} to {table}"
     )
@@ -121,15 +126,14 @@ def stand_in_for_snapshot(context: TopicContext, plan: RepairPlan) -> bool:
     return True
 
 
-def _salvage(context: TopicContext, plan: RepairPlan, survey: Survey) -> int | None:
+def _salvage(context: TopicContext, log: TopicLog, plan: RepairPlan, survey: Survey) -> int | None:
     """Make the table readable, and return the version of the latest table to publish to it."""
-    log = context.log
     damage.require_definition(survey, log.name)
     problem = f"{survey.table}: {survey.summarize()}"
-    _require_rewritable(context, survey.table, survey.metadata["id"], TableState(survey.version), problem)
+    _require_rewritable(context, log, survey.table, survey.metadata["id"], TableState(survey.version), problem)
     require_salvageable(survey)
-    plan.approve([problem], "write the published table again in place", damage.describe_own_columns(log, survey))
-    published = _find_published_version(context, survey.table) if survey.has_intact_log else None
+    plan.approve([problem], f"write the {log.target.noun} again in place", damage.describe_own_columns(log, survey))
+    published = _find_published_version(log, survey.table) if survey.has_intact_log else None
     # The audit comes first: readers are better off with an error than with a table that silently lacks rows.
     version = publishing.require_audit(context) if published is None else published
     # Another version may lack a key of the lost files. A stream would never get that delete, so it is left to fail.
@@ -143,53 +147,56 @@ def _salvage(context: TopicContext, plan: RepairPlan, survey: Survey) -> int | N
     return version
 
 
-def _rewrite_through_spark(context: TopicContext, plan: RepairPlan, table: TableRef, problem: str) -> None:
+def _rewrite_through_spark(
+    context: TopicContext, log: TopicLog, plan: RepairPlan, table: TableRef, problem: str
+) -> None:
     """Empty a table whose files only Spark can reach, and publish to it again. It keeps its id and its grants."""
-    log = context.log
     if spark_only.find_problem(log.spark, table, with_data=False):
         raise spark_only.build_error(table, problem, log.name, loss="its history, grants, properties and own columns")
     state = read_state(log, table)
-    _require_rewritable(context, table, tables.read_table_id(log.spark, table), state, problem)
+    _require_rewritable(context, log, table, tables.read_table_id(log.spark, table), state, problem)
     losses = ["readers see the table empty until it is published again, and its streams need a new checkpoint"]
     if own := damage.list_own_columns(log, tables.read(log.spark, table).schema.jsonValue()):
         losses.append(f"{table} loses all values of its own columns ({', '.join(own)})")
     pending = find_pending(log, state)
     if (state is not None and state.foreign) or (pending is not None and not pending.is_known):
-        losses.append("any changes that only the published table has are lost")
-    plan.approve([problem], "write the published table again in place", losses)
-    published = _find_published_version(context, table)
+        losses.append(f"any changes that only the {log.target.noun} has are lost")
+    plan.approve([problem], f"write the {log.target.noun} again in place", losses)
+    published = _find_published_version(log, table)
     version = publishing.require_audit(context) if published is None else published
     # Without a condition, Delta removes the files without reading them.
     with lock_for_commit(log.spark, table), tables.translate_errors(table):
         log.spark.sql(f"DELETE FROM {table.sql()}").collect()  # noqa: S608
     plan.warnings.append(RESTART_ALL.format(table=table))
-    _publish(context, plan, table, version, overwrite=True)
+    _publish(log, plan, table, version, overwrite=True)
 
 
 def _require_rewritable(
-    context: TopicContext, table: TableRef, table_id: str, state: TableState | None, problem: str
+    context: TopicContext, log: TopicLog, table: TableRef, table_id: str, state: TableState | None, problem: str
 ) -> None:
     """Raise unless the damaged table is this topic's, and the topic has all the rows for it."""
-    is_owned = table_id == context.properties.get(OWNED_TABLE)
-    if not is_owned or ownership.find_other_lake(context.log, table, state):
+    is_owned = table_id == context.properties.get(log.target.owned)
+    if not is_owned or ownership.find_other_lake(log, table, state):
         raise Damaged(
             f"{problem}. This lake has not published to that table.",
             effect="The table is unchanged.",
-            fix=f"Repair it from the lake that has, or set {target.SETTING} to another table.",
+            fix=f"Repair it from the lake that has, or set {log.target.setting} to another table.",
         )
     if reloading.is_reloading(context):
         raise reloading.build_error(context)
 
 
-def _find_published_version(context: TopicContext, table: TableRef) -> int | None:
+def _find_published_version(log: TopicLog, table: TableRef) -> int | None:
     """Return a readable version of the latest table with the rows that were published last, if there is one."""
-    log = context.log
     newest = tables.read_latest_version(log.spark, log.silver)
     state = read_state(log, table)
     if state is not None and state.cursor is not None:
         pending = find_pending(log, state, newest)
         if pending is None or (pending.is_known and not pending.commits):
             return newest
+        if pending.cursor.basis != state.cursor.basis:
+            # The log may no longer have the records of that version.
+            return None
         with contextlib.suppress(Damaged, NotFound):
             if pending.is_known and not any(map(Loss.parse, pending.commits)):
                 spark_only.require_files(log.spark, log.silver, state.cursor.version)

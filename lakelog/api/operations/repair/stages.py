@@ -15,6 +15,7 @@ from lakelog.api.operations.repair import bookkeeping, files, log, published
 from lakelog.api.operations.repair.plan import PreviewEnded, RepairPlan
 from lakelog.errors import LogIncomplete
 from lakelog.model.results import Repaired
+from lakelog.model.targets import TARGETS
 from lakelog.model.text import hints_for_topic
 from lakelog.recovery import intents
 from lakelog.recovery.repair import repair
@@ -53,8 +54,9 @@ def repair_rows(context: TopicContext, plan: RepairPlan) -> Repaired:
     plan.problems += result.problems
     plan.done += result.done
     if not (plan.dry_run and result.problems):
-        with contextlib.suppress(PreviewEnded):
-            published.repair_published(context, plan)
+        for target in TARGETS:
+            with contextlib.suppress(PreviewEnded):
+                published.repair_published(context, plan, target)
     if lacks_snapshot:
         snapshot_restored_state(context)
     with contextlib.suppress(PreviewEnded):

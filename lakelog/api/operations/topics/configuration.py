@@ -9,24 +9,30 @@ from typing import TYPE_CHECKING, Any
 
 from lakelog.api.binding.context import TopicContext
 from lakelog.api.operations.inspection import describe_topic
-from lakelog.latest import checks
+from lakelog.latest import checks, history_columns
 from lakelog.maintenance import configure
-from lakelog.model import config, soft_deletes
+from lakelog.metadata.published_table import locate_history
+from lakelog.model import config, history_settings, soft_deletes
 from lakelog.model.arguments import validate_settings
 from lakelog.model.column_settings import validate_column_settings, validate_flag, validate_history
 from lakelog.model.config import TopicConfig
 from lakelog.model.ordering import OrderingRule
 from lakelog.model.records import Types
 from lakelog.model.results import TopicDescription
+from lakelog.model.targets import CURRENT, HISTORY, TABLE_SETTINGS, TARGETS
 from lakelog.model.topic_log import TopicLog
 from lakelog.model.widening import advise_on_views, plan_type_changes
 from lakelog.publishing import columns, publish, target
-from lakelog.storage import frames
+from lakelog.storage import frames, table_properties
 
 if TYPE_CHECKING:
     from pyspark.sql.types import DataType
 
 LOGGER = logging.getLogger("lakelog")
+# The settings that decide which table gets which columns.
+PUBLISHED_COLUMN_SETTINGS = frozenset(
+    {*TABLE_SETTINGS, target.TIME_SETTING, soft_deletes.SETTING, history_settings.NAMES, history_settings.TIME}
+)
 
 
 def configure_topic(
@@ -42,13 +48,11 @@ def configure_topic(
     validate_history(after, Types(context.types.key, value_type or context.types.value), settings or {})
     if soft_deletes.SETTING in (settings or {}):
         validate_flag(after, Types(context.types.key, value_type or context.types.value))
-    if target.SETTING in (settings or {}):
-        target.require_separate(context.spark, context.root, context.name, after.text(target.SETTING))
-    if value_type is not None or {target.SETTING, target.TIME_SETTING, soft_deletes.SETTING}.intersection(
-        settings or {}
-    ):
+    if set(TABLE_SETTINGS).intersection(settings or {}):
+        target.require_all_separate(context.spark, context.root, context.name, after)
+    if value_type is not None or PUBLISHED_COLUMN_SETTINGS.intersection(settings or {}):
         require_publishable(context.log, after, value_type or context.types.value)
-    warnings = {}
+    warnings = _warn_of_new_periods(context.log, after, value_type or context.types.value)
     if value_type is not None:
         if advice := advise_on_views(context.types.value, value_type):
             warnings["value"] = " ".join(advice)
@@ -67,12 +71,32 @@ def configure_topic(
 
 
 def require_publishable(log: TopicLog, settings: TopicConfig, value: DataType) -> None:
-    """Check that the published table could follow new settings and a new value type."""
+    """Check that the published tables could follow new settings and a new value type."""
     # A type that the topic itself cannot take has its own error.
     plan_type_changes(log.types.value, value)
     planned = replace(log, config=settings, types=Types(log.types.key, value))
-    known = [*columns.build_schema(log.types).names, *columns.build_schema(columns.select_types(log)).names]
-    publish.require_publishable(planned, target.locate(planned), known=known)
+    for aimed in map(planned.aim_at, TARGETS):
+        if aimed.target == CURRENT or target.locate(aimed) is not None:
+            written = columns.build_schema(columns.select_types(log.aim_at(aimed.target)))
+            known = [*columns.build_schema(log.types).names, *written.names]
+            publish.require_publishable(aimed, target.locate(aimed), known=known)
+
+
+def _warn_of_new_periods(log: TopicLog, settings: TopicConfig, value: DataType) -> dict[str, str]:
+    """Return a warning if new settings can give the periods in the history table other starts, and so other ids."""
+    table = locate_history(log)
+    if table is None or HISTORY.owned not in (table_properties.read(log.spark, log.table) or {}):
+        return {}
+    before = replace(log, types=Types(log.types.key, value))
+    after = replace(before, config=settings, rule=OrderingRule.from_config(settings))
+    old, new = (history_columns.describe_definition(topic) for topic in (before, after))
+    if all(old[item] == new[item] for item in ("rule", "tracked", "time")):
+        return {}
+    warning = (
+        f"The next publish computes all periods in {table} again. Those that start elsewhere get other ids, so tables"
+        " that store the ids have to look them up again by key and time."
+    )
+    return {HISTORY.setting: warning}
 
 
 def validate_lake_defaults(context: TopicContext, lake_defaults: Mapping[str, str]) -> None:

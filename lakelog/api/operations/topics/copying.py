@@ -33,6 +33,7 @@ from lakelog.model.hints import command_hint
 from lakelog.model.mapping import RowMapping
 from lakelog.model.names import TableRef, check_topic_name
 from lakelog.model.ordering import OrderingRule
+from lakelog.model.targets import CURRENT, TARGETS
 from lakelog.model.text import format_count
 from lakelog.model.topic_log import TopicLog
 from lakelog.model.topic_properties import Operation, select_kept
@@ -70,7 +71,7 @@ def copy_topic(
     changes = parse(validate_settings(config or {}))
     old = context.open_registered(old_name)._context
     old.prepare_write()
-    if take_published and reloading.is_reloading(old) and target.locate(old.log):
+    if take_published and reloading.is_reloading(old) and target.is_published(old.log):
         raise reloading.build_error(old)
     request = _compute_digest([old.uuid, reshaping.mapping.select, key, value, partitions, changes])
     table = TableRef.of(context.root, name, "bronze")
@@ -109,7 +110,7 @@ def copy_topic(
 
 def _is_audited_table(context: TopicContext) -> bool:
     """Return whether a topic has a published table, and a suite that decides what reaches it."""
-    return target.locate(context.log) is not None and suite_loader.load_gate_suite(context.log, "table") is not None
+    return target.is_published(context.log) and suite_loader.load_gate_suite(context.log, "table") is not None
 
 
 def _audit_original(old: TopicContext) -> str:
@@ -134,7 +135,7 @@ def _require_audited_rows(old: TopicContext, new: TopicContext, audited: str | N
         Refused: Only the old topic has a suite, and the two topics differ by now (NOT_VALIDATED).
     """
     old.refresh()
-    if target.locate(old.log) is None:
+    if not target.is_published(old.log):
         return None
     if suite_loader.load_gate_suite(new.log, "table") is not None or not _is_audited_table(old):
         return publishing.require_audit(new)
@@ -171,14 +172,18 @@ def _create_log(
         )
     stored = {**old.settings, **reshape.rename_ordering_columns(old.log, reshaping)}
     stored |= rename_listed_columns(old.log, reshaping.trace_renames(old.log))
-    published = target.locate(old.log)
-    if published and published == target.resolve(old.spark, old.root, name, old.config.text(target.SETTING)):
-        # Two topics cannot publish to one table.
-        stored[target.SETTING] = "false"
+    published = {aimed.target: table for aimed, table in target.list_published(old.log)}
+    # Two topics cannot publish to one table.
+    shared = [
+        kind.setting
+        for kind, table in published.items()
+        if table == target.resolve(old.spark, old.root, name, old.config.text(kind.setting), kind)
+    ]
+    stored |= publishing.detach(shared)
     stored |= changes
     settings = TopicConfig(stored, old.lake_defaults())
     settings.check()
-    target.require_separate(old.spark, old.root, name, settings.text(target.SETTING))
+    target.require_all_separate(old.spark, old.root, name, settings)
     rule = OrderingRule.from_config(settings)
     if replace(rule, columns=old.rule.columns) != old.rule:
         raise InvalidConfig(
@@ -196,10 +201,12 @@ def _create_log(
         properties[COMMENTS] = json.dumps(comments)
 
     def validate(new: TopicLog) -> None:
-        if take_published and published:
-            require_publishable(new, published, Predecessor.of(old.log, reshaping.trace_renames(old.log)))
-        else:
-            require_publishable(new, target.locate(new))
+        for aimed in map(new.aim_at, TARGETS):
+            if take_published and aimed.target in published:
+                predecessor = Predecessor.of(old.log, reshaping.trace_renames(old.log))
+                require_publishable(aimed, published[aimed.target], predecessor)
+            elif aimed.target == CURRENT or target.locate(aimed) is not None:
+                require_publishable(aimed, target.locate(aimed))
 
     copy.copy_log(
         old.log,

@@ -8,7 +8,7 @@ from typing import TYPE_CHECKING
 
 from lakelog.api.binding.context import TopicContext
 from lakelog.api.binding.lake_table import LakeTable
-from lakelog.api.operations.topics.configuration import require_publishable
+from lakelog.api.operations.topics.configuration import PUBLISHED_COLUMN_SETTINGS, require_publishable
 from lakelog.api.operations.topics.inheritance import Inheritance, find_interrupted
 from lakelog.api.operations.topics.lifecycle import omit_setting_warnings, remove_remains
 from lakelog.errors import Invalid, InvalidConfig, LakelogError, Refused, extend_message
@@ -22,6 +22,7 @@ from lakelog.model.hints import cli_hint, copy_hint, rebuild_hint
 from lakelog.model.names import TableRef, check_topic_name
 from lakelog.model.ordering import OrderingRule
 from lakelog.model.records import Types, format_ddl, list_flat_columns
+from lakelog.model.targets import TARGETS, Target
 from lakelog.model.warning import log_warning
 from lakelog.model.widening import add_fields, advise_on_views, order_fields, plan_type_changes
 from lakelog.publishing import target
@@ -70,7 +71,7 @@ def apply_declarations(lake: BaseLake, declarations: Mapping[str, TopicDeclarati
 def check_creation(lake: BaseLake, name: str, declared: TopicDeclaration) -> None:
     """Raise the error that would keep a declared topic from being created, once its name is free."""
     _plan_creation(lake, name, declared, LakeTable(lake.spark, lake.root).defaults())
-    target.require_separate(lake.spark, lake.root, name, config.parse(declared.settings).get(target.SETTING, ""))
+    target.require_all_separate(lake.spark, lake.root, name, config.TopicConfig(config.parse(declared.settings)))
 
 
 def _plan_creation(lake: BaseLake, name: str, declared: TopicDeclaration, defaults: Mapping[str, str]) -> _Plan:
@@ -102,9 +103,12 @@ def _plan_update(lake: BaseLake, name: str, declared: TopicDeclaration, defaults
     _require_unchanged(name, "partitions", log.partitions, declared.partitions or log.partitions)
     for setting in [setting for setting in settings if config.SETTINGS[setting].fixed]:
         _require_unchanged(name, setting, log.config.text(setting), settings.pop(setting))
-    kept_table = _find_inherited_table(context, settings.get(target.SETTING, ""))
-    if kept_table is not None:
-        del settings[target.SETTING]
+    kept_tables = {
+        kind.setting: table
+        for kind in TARGETS
+        if (table := _find_inherited_table(context, kind, settings.get(kind.setting, "")))
+    }
+    settings = {setting: text for setting, text in settings.items() if setting not in kept_tables}
     after, changed = config.apply_changes(stored, settings, defaults)
     changes = {setting: {"from": stored.get(setting), "to": text} for setting, text in changed.items()}
     kept = [f"{setting}={text}" for setting, text in stored.items() if setting not in declared.settings]
@@ -124,18 +128,18 @@ def _plan_update(lake: BaseLake, name: str, declared: TopicDeclaration, defaults
     for column, comment in comments.items():
         if comment != log.comments.get(column):
             changes[f"comment on {column}"] = {"from": log.comments.get(column), "to": comment}
-    if {"value", target.SETTING, target.TIME_SETTING, soft_deletes.SETTING}.intersection(changes):
+    if {"value", *PUBLISHED_COLUMN_SETTINGS}.intersection(changes):
         require_publishable(log, after, value)
 
     rule = OrderingRule.from_config(after)
     notes = list(after.warnings().values())
     rule.version_type(value)
-    if kept_table is not None:
-        kept.append(f"{target.SETTING}={stored[target.SETTING]}")
-        move = cli_hint("topic configure", name, f"{target.SETTING}=...")
+    for setting, kept_table in kept_tables.items():
+        kept.append(f"{setting}={stored[setting]}")
+        move = cli_hint("topic configure", name, f"{setting}=...")
         notes.append(
             f"{name} keeps publishing to {kept_table}, which it took over as a copy. Declare that as its"
-            f" {target.SETTING}, or move it with {move}."
+            f" {setting}, or move it with {move}."
         )
     if changed:
         configure.validate_rule_change(log, rule)
@@ -146,16 +150,18 @@ def _plan_update(lake: BaseLake, name: str, declared: TopicDeclaration, defaults
     return _Plan(TopicChange(name, UPDATE if changes else NONE, changes, kept, notes), pending, comments)
 
 
-def _find_inherited_table(context: TopicContext, declared: str) -> TableRef | None:
+def _find_inherited_table(context: TopicContext, kind: Target, declared: str) -> TableRef | None:
     """Return a copy's published table, if a declared value that depends on the topic's name would abandon it."""
 
     def follows_name(setting: str) -> bool:
         return setting == "true" or "{topic}" in setting
 
-    stored = context.settings.get(target.SETTING, "")
+    stored = context.settings.get(kind.setting, "")
     if COPIED not in context.properties or not follows_name(declared) or follows_name(stored):
         return None
-    table, wanted = (target.resolve(context.spark, context.root, context.name, text) for text in (stored, declared))
+    table, wanted = (
+        target.resolve(context.spark, context.root, context.name, text, kind) for text in (stored, declared)
+    )
     return None if table is None or target.is_same(table, wanted) else table
 
 

@@ -27,6 +27,7 @@ from lakelog.model.names import TableRef, check_topic_name, resolve_root
 from lakelog.model.ordering import OrderingRule
 from lakelog.model.records import Types, list_flat_columns
 from lakelog.model.results import TopicDeleted
+from lakelog.model.targets import CURRENT, HISTORY, Target
 from lakelog.model.text import choose_hint
 from lakelog.model.topic_properties import HAS_REPLACED_ROWS
 from lakelog.model.warning import omit_warnings, warn
@@ -90,7 +91,7 @@ def create_topic(
     validate_history(settings, types, config or {})
     if soft_deletes.SETTING in stored:
         validate_flag(settings, types)
-    target.require_separate(context.spark, context.root, name, settings.text(target.SETTING))
+    target.require_all_separate(context.spark, context.root, name, settings)
     if not is_lake:
         context.table.create()
     else:
@@ -237,7 +238,13 @@ def delete_topic(
     tables = delete.list_tables(context.spark, context.root, name)
     if registered_uuid is None and not tables:
         raise context.build_not_found_error(name)
-    deleted = TopicDeleted(name, [str(table) for table in tables], dry_run, _find_published(context, name))
+    deleted = TopicDeleted(
+        name,
+        [str(table) for table in tables],
+        dry_run,
+        published=_find_published(context, name, CURRENT),
+        history=_find_published(context, name, HISTORY),
+    )
     if dry_run:
         return deleted
     if not is_replaced and inheritance.read(context, name) and not inheritance.find_interrupted(context, name):
@@ -267,9 +274,9 @@ def delete_topic(
     return deleted
 
 
-def _find_published(context: LakeContext, name: str) -> str | None:
-    """Return the topic's published table, if it has one. Failing to read either must not stop a deletion."""
+def _find_published(context: LakeContext, name: str, kind: Target) -> str | None:
+    """Return the topic's published table of a kind, if it has one. Failing to read either must not stop a deletion."""
     with contextlib.suppress(Exception):
-        if table := ownership.find_owned(context.open_topic(name).log):
+        if table := ownership.find_owned(context.open_topic(name).log.aim_at(kind)):
             return str(table)
     return None

@@ -39,9 +39,11 @@ def finish(context: TopicContext) -> None:
 
 def build_error(context: TopicContext) -> Refused:
     """Build the error for a publish during the reload."""
+    tables = [str(table) for _, table in target.list_published(context.log)]
+    kept = "keep their" if len(tables) > 1 else "keeps its"
     return Refused(
         f"{context.name} was replaced, and has not loaded its sources to their end yet.",
-        effect=f"{target.locate(context.log)} keeps its earlier rows until a run has done that.",
+        effect=f"{' and '.join(tables)} {kept} earlier rows until a run has done that.",
         fix=f"To publish what has been merged so far, run {format_overwrite_hint(context.name)}.",
         name=REJECTED,
     )
