@@ -195,9 +195,9 @@ def test_every_plan_publishes_the_same_rows(lake):
     published = DeltaTable(f"{topic.root}/t/published")
     tag = next(iter(published.history(1)))["userMetadata"]
     cursor = json.dumps(json.loads(tag) | {"checked": published.version()})
-    rows = topic.spark.read.format("delta").load(published.table_uri).filter("id = 6").localCheckpoint()
+    rows = topic.spark.read.format("delta").load(published.table_uri).filter("id = 4").localCheckpoint()
     writer = rows.selectExpr("id", "name", "rev", "false AS gone").write.format("delta").mode("overwrite")
-    writer.options(replaceWhere="id = 6", userMetadata=cursor).save(published.table_uri)
+    writer.options(replaceWhere="id = 4", userMetadata=cursor).save(published.table_uri)
     assert "differs from the latest table in 1 key" in " ".join(topic.verify().problems)
 
 
