@@ -22,6 +22,7 @@ from lakelog.ingest.columns import fold_name
 from lakelog.ingest.inputs.tabular import flatten_type
 from lakelog.job.config.settings import Settings
 from lakelog.metadata.adoption import Takeover
+from lakelog.metadata.published_table import locate_history
 from lakelog.model import config, soft_deletes, topic_defaults
 from lakelog.model.column_settings import CARRYING_SETTINGS
 from lakelog.model.hints import command_hint, configure_hint, name_invocation, name_option, replace_hint, spell_option
@@ -32,12 +33,13 @@ from lakelog.model.results import Adopted
 from lakelog.model.results.databases import ComparedWithTable
 from lakelog.model.results.result import format_warnings
 from lakelog.model.soft_deletes import Flag
+from lakelog.model.targets import HISTORY
 from lakelog.model.text import format_count
 from lakelog.model.toml_tables import flatten_table
 from lakelog.model.topic_properties import ADOPTED_TABLE, UNSTORED_COLUMNS
-from lakelog.publishing import target
+from lakelog.publishing import ownership, target
 from lakelog.publishing.adoption import ExistingTable, count_rows, examine, list_notes
-from lakelog.setup import kept_options
+from lakelog.setup import kept_options, lost_periods
 from lakelog.setup.init import NONE, split_names
 from lakelog.setup.keywords import join_names
 from lakelog.setup.python_init import require_same_choices
@@ -253,7 +255,13 @@ class Adoption(Course):
         return {name: entry for name, entry in merged.items() if entry}
 
     def review(self, settings: Settings) -> list[str]:
-        """In a dry run, check the table's keys, and compare a trial with the table."""
+        """In a dry run, check the table's keys, and compare a trial with the table. Warn of lost periods."""
+        if self._topic is not None and self._request.start_over:
+            log = self._topic.log
+            count = functools.partial(lost_periods.count_lost_in_adoption, log, now=self._topic.clock())
+            lost_periods.review_history(
+                log, count, ownership.find_owned(log.aim_at(HISTORY)), self._request, self.dialog
+            )
         if not self._request.dry_run:
             return []
         sources = settings.sources[self._request.topic]
@@ -355,10 +363,13 @@ class Adoption(Course):
         # A table that cannot be adopted must not cost the user the topic.
         count_rows(self._existing)
         self.dialog.confirm_deletion(
-            f"Delete the topic {topic.name} with its records, snapshots, settings and the published table beside it,"
+            f"Delete the topic {topic.name} with its records, snapshots, settings and the published tables beside it,"
             f" and start again from the rows of {self._table}."
         )
         switch.drop_trial_table(topic, self._table)
+        # `review` has counted the periods of an attached table. A detached one may have others, and stays.
+        if locate_history(topic.log) is not None:
+            switch.drop_trial_table(topic, self._table, HISTORY)
         delete_for_adoption(self._lake._context, topic.name)
 
     def _continue(self, topic: Topic, settings: Settings) -> Adopted:

@@ -39,7 +39,7 @@ def adopt_with_source(
     """Adopt a table with its source. ``keywords`` are further keywords of `Lake.init`."""
     check_topic_name(topic)
     others = dict(keywords)
-    own = {name: others.pop(name, None) for name in ("delete_when", "sync", "types", "yes", "replace")}
+    own = {name: others.pop(name, None) for name in ("delete_when", "sync", "types", "yes", "replace", "confirm")}
     check_types(**own, dry_run=dry_run)
     after = join_names(AFTER, others.pop(AFTER, None))
     for name in ("trial", "correct", "accept_differences"):
@@ -58,6 +58,7 @@ def adopt_with_source(
         types=own["types"],
         accept=bool(own["yes"]),
         start_over=bool(own["replace"]),
+        loses_history=bool(own["confirm"]),
         dry_run=dry_run,
         deletion_vectors=False,
         history=history,

@@ -35,6 +35,7 @@ from lakelog.model.names import TableRef
 from lakelog.model.records import format_ddl
 from lakelog.model.results.databases import ERASED, MISTAKE, NOT_LOADED, TIE, UNEXPLAINED, ComparedWithTable
 from lakelog.model.spark_functions import F
+from lakelog.model.targets import CURRENT, Target
 from lakelog.model.text import format_count
 from lakelog.model.topic_log import TopicLog
 from lakelog.model.topic_properties import GAINED_COLUMNS
@@ -153,10 +154,11 @@ def switch(
     return result
 
 
-def drop_trial_table(topic: Topic, adopted: TableRef) -> None:
+def drop_trial_table(topic: Topic, adopted: TableRef, kind: Target = CURRENT) -> None:
     """Drop the table beside the topic if the topic has published it. An erasure would no longer reach its rows."""
     spark = topic.spark
-    trial = TableRef.of(topic.log.root, topic.name, target.DEFAULT_NAME)
+    trial = target.resolve(spark, topic.log.root, topic.name, "true", kind)
+    assert trial is not None
     published = state.read_table_state(spark, trial)
     if published is None or published.cursor is None or published.cursor.uuid != topic.uuid:
         return

@@ -1526,8 +1526,8 @@ class Topic(Discoverable):
 
         Raises:
             OffsetOutOfRange: A restore removed records that the snapshot contains.
-            Refused: A kept snapshot or a consumer group needs the records (LOG_HELD), or the snapshot was taken under
-                another ordering rule (RULE_CHANGED).
+            Refused: A kept snapshot, a consumer group or a history table needs the records (LOG_HELD), or the snapshot
+                was taken under another ordering rule (RULE_CHANGED).
             Damaged: Records are missing from the log and no snapshot covers them.
 
         Cost: a merge and a scan of the offsets below the new start. Only files that span it are rewritten.
@@ -1551,8 +1551,8 @@ class Topic(Discoverable):
         Raises:
             InvalidRequest: There is no such partition.
             OffsetOutOfRange: The offset is below -1 or past the log end.
-            Refused: ``cleanup.policy`` does not include ``delete`` (POLICY_VIOLATION), or a snapshot or consumer group
-                still needs the records (LOG_HELD).
+            Refused: ``cleanup.policy`` does not include ``delete`` (POLICY_VIOLATION), or a snapshot, a consumer group
+                or a history table still needs the records (LOG_HELD).
             Conflict: The log state changed concurrently, or every attempt hit a commit conflict.
 
         Cost: a merge and the removal of entire segments. Only the segment that contains the offset is rewritten.

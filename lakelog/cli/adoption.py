@@ -98,6 +98,7 @@ def adopt(
     start_over: Annotated[
         bool, typer.Option("--replace", help="Delete the topic, and start again from the table's rows.")
     ] = False,
+    loses_history: setup.LosesHistory = False,
     dry_run: Annotated[
         bool,
         typer.Option("--dry-run", help="Check the table and its keys, show a transform's result, and write nothing."),
@@ -129,6 +130,7 @@ def adopt(
     if not locations:
         choices = {"trial": trial or None, "correct": correct, "replace": start_over or None}
         _require_unused(after=flags.after, ignore_columns=ignore_columns, accept_differences=accept_differences or None)
+        _require_unused(confirm=loses_history or None)
         _require_unused(**choices, delete_when=delete_when, sync=flags.sync, types=flags.types, **options)
         config = parse(settings)
         lake = call.lake(creating=True, files=[table])
@@ -163,6 +165,7 @@ def adopt(
         types=flags.types,
         accept=call.yes,
         start_over=start_over,
+        loses_history=loses_history,
         dry_run=dry_run,
         deletion_vectors=False,
         history=history,

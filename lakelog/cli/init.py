@@ -50,6 +50,7 @@ def init(
             "--replace", help="Delete the topic and load it again. Settings and the published table are kept."
         ),
     ] = False,
+    loses_history: setup.LosesHistory = False,
     deletion_vectors: DeletionVectors = False,
     history: History = False,
     dry_run: Annotated[bool, typer.Option("--dry-run", help="Show the section, and write nothing.")] = False,
@@ -85,6 +86,7 @@ def init(
         types=flags.types,
         accept=call.yes,
         start_over=start_over,
+        loses_history=loses_history,
         dry_run=dry_run,
         deletion_vectors=deletion_vectors,
         history=history,

@@ -25,6 +25,9 @@ if TYPE_CHECKING:
     from lakelog.setup.setup_plan import Course, SetupPlan, Store
     from lakelog.setup.topic_setup import Dialog, SetupRequest
 
+LosesHistory = Annotated[
+    bool, typer.Option("--confirm", help="With --replace, accept that the history table loses periods.")
+]
 DeleteWhen = Annotated[
     str | None, typer.Option(metavar="SQL", help="The condition that marks a row as deleted, or none.")
 ]

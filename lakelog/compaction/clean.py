@@ -249,7 +249,8 @@ def _mark_cleaned(log: TopicLog, planned: CleaningPlan) -> LogEnd:
             cleaned = max(tail.state.cleaned, last + 1)
             deletes_from = max(tail.state.deletes_from, deletes + 1)
             if (cleaned, deletes_from) != (tail.state.cleaned, tail.state.deletes_from):
-                states[index] = tail.state.next(uuid.uuid4().hex, cleaned=cleaned, deletes_from=deletes_from)
+                batch = uuid.uuid4().hex
+                states[index] = tail.state.next(batch, cleaned=cleaned, deletes_from=deletes_from, last_loss=batch)
         if not states:
             return end
         version = state.change_state(log, end, states, "clean", now=planned.now)

@@ -80,6 +80,7 @@ class Lake(BaseLake):
         history: bool = False,
         yes: bool = False,
         replace: bool = False,
+        confirm: bool = False,
         dry_run: bool = False,
         **file_options: Any,
     ) -> dict[str, Any]:
@@ -116,6 +117,7 @@ class Lake(BaseLake):
                 out. Otherwise the call raises an error that shows the suggestions.
             replace: Delete the topic's records without asking, so that the next run loads the source again. The topic
                 keeps its settings, and the published table its rows until that run replaces them.
+            confirm: With ``replace``, accept that the history table loses the periods that no source has any more.
             dry_run: Return the configuration, with any suggestions, and change nothing. A warning shows what a
                 transform returns for a sample.
             file_options: Any other option of the source, under its name in lakelog.toml. Examples are ``exclude``,
@@ -132,6 +134,7 @@ class Lake(BaseLake):
         Raises:
             InvalidRequest: The source is empty, a choice is missing or does not fit the data, or the topic exists
                 with another key, order or type (TOPIC_ALREADY_EXISTS).
+            Refused: A replacement would take periods from the history table, and is not confirmed (LOG_HELD).
 
         Example::
 
@@ -149,6 +152,7 @@ class Lake(BaseLake):
             types=types,
             yes=yes,
             replace=replace,
+            confirm=confirm,
             dry_run=dry_run,
             deletion_vectors=deletion_vectors,
             history=history,
@@ -174,6 +178,7 @@ class Lake(BaseLake):
             accept=yes,
             after=join_names("after", after),
             start_over=replace,
+            loses_history=confirm,
             dry_run=dry_run,
         )
 
@@ -232,7 +237,8 @@ class Lake(BaseLake):
             history: Keep every change from now on, and publish each key's periods, as in `init`.
             source_options: The keywords of `init` for the source, such as ``delete_when``, ``after`` and ``yes``.
                 ``starting_version``, ``starting_after`` or ``starting_offsets`` states the old job's position.
-                ``replace=True`` deletes the topic, and starts again from the table's rows.
+                ``replace=True`` deletes the topic, and starts again from the table's rows. If a history table would
+                lose periods, that also needs ``confirm=True``.
 
         Returns:
             The topic's types and ordering rule, the number of ``rows``, and ``notes`` about the table. With a source,

@@ -52,6 +52,8 @@ class PartitionState:
         forgotten: Up to this offset, epochs missing from ``epochs`` may have had different records. 0 if none did.
         mirror: The source whose offsets the log preserves, or None if the log assigns its own.
         erasures: The number of the topic's erasures that the list of erased keys must have. 0 if unknown.
+        last_loss: The ID of the last write that gave up records which are still in effect: a compaction, a truncation
+            or a repair. An erasure, a revert or a restore takes their effect back too. Empty if none is known.
     """
 
     partition: int
@@ -69,6 +71,7 @@ class PartitionState:
     mirror: str | None = None
     records_from: int = 0
     erasures: int = 0
+    last_loss: str = ""
 
     @classmethod
     def first(cls, partition: int, batch: str, *, origin: int = 0) -> PartitionState:
@@ -118,6 +121,7 @@ class PartitionState:
             start=start,
             cleaned=max(self.cleaned, start),
             deletes_from=max(self.deletes_from, start),
+            last_loss=intent.id,
         )
 
     def start_mirroring(self, batch: str, source: str, first: int) -> PartitionState:
@@ -157,9 +161,8 @@ class PartitionState:
         if taken > last:
             before.append((taken, first))
         changes.setdefault("rolled", min(self.rolled, first))
-        return self.next(
-            batch, epoch=number, epochs=(*before, (number, first)), start=first, forgotten=first, **changes
-        )
+        epochs = (*before, (number, first))
+        return self.next(batch, epoch=number, epochs=epochs, start=first, forgotten=first, last_loss=batch, **changes)
 
     def resume(self, batch: str, earlier: PartitionState, first: int, *, number: int) -> PartitionState:
         """Return the next state of a log that has the records of an ``earlier`` state again, up to offset ``first``.
@@ -203,6 +206,8 @@ class PartitionState:
             content["mirror"] = self.mirror
         if self.erasures:
             content["erasures"] = self.erasures
+        if self.last_loss:
+            content["last_loss"] = self.last_loss
         if self.intent is not None:
             content["intent"] = asdict(self.intent)
         return json.dumps(content, sort_keys=True)
@@ -230,4 +235,5 @@ class PartitionState:
             content.get("mirror"),
             content.get("records_from", 0),
             content.get("erasures", 0),
+            content.get("last_loss", ""),
         )

@@ -19,7 +19,17 @@ from lakelog.model.results import Published
 from lakelog.model.retry import Attempts, raise_if_locked
 from lakelog.model.targets import CURRENT
 from lakelog.model.topic_log import TopicLog
-from lakelog.publishing import alteration, columns, ownership, survivors, target, vectors, violations, writing
+from lakelog.publishing import (
+    alteration,
+    columns,
+    ownership,
+    surviving_periods,
+    survivors,
+    target,
+    vectors,
+    violations,
+    writing,
+)
 from lakelog.publishing.attempt import Attempt
 from lakelog.publishing.conversion import REJECTION_MARKER
 from lakelog.publishing.definition import Definition
@@ -47,10 +57,12 @@ def publish(
     overwrite: bool = False,
     predecessor: Predecessor | None = None,
     compare: bool = False,
+    loses_periods: bool = False,
 ) -> Published:
     """Publish a version of the latest table, by default the newest, to the table of ``log.target``.
 
-    With ``compare``, all rows are compared even if the histories show nothing to publish.
+    With ``compare``, all rows are compared even if the histories show nothing to publish. Only with ``loses_periods``
+    does a history table give up periods that the log has lost. ``overwrite`` does not cover them.
 
     Cost: with nothing to publish, the newest commits of both tables. After merges, their rows and one MERGE. After a
     restore or revert, also scans of the latest table. After any other change, a join of both tables.
@@ -83,6 +95,8 @@ def publish(
             _require_allowed(attempt, overwrite and result is None, predecessor)
             if not overwrite:
                 survivors.require_none(attempt)
+            if not loses_periods:
+                surviving_periods.require_none(log.name, surviving_periods.find(attempt))
             try:
                 with translate_rejections(log, table, attempt):
                     after, written = writing.commit(attempt, predecessor, force=overwrite)

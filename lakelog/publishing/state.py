@@ -43,7 +43,7 @@ OPERATION = "publish"
 # The history is read in pages of these sizes, until the last publish is found.
 HISTORY_PAGES = (1, 25, 500, FULL_HISTORY_LIMIT)
 # The fields of a cursor that are stored only if they have a value.
-OPTIONAL_FIELDS = ("flag", "basis", "period_columns")
+OPTIONAL_FIELDS = ("flag", "basis", "period_columns", "losses")
 
 
 @dataclass(frozen=True)
@@ -65,6 +65,7 @@ class Cursor:
         flag: The column that flags deleted rows, if any.
         basis: For a history table, a digest of what can change its periods without a merge. See `_describe_basis`.
         period_columns: For a history table, the names of the columns that the history adds.
+        losses: For a history table, a digest of the last writes that made the log lose records, if there were any.
     """
 
     topic: str
@@ -81,6 +82,7 @@ class Cursor:
     flag: str = ""
     basis: str = ""
     period_columns: Sequence[str] = ()
+    losses: str = ""
 
     @classmethod
     def at(cls, log: TopicLog, commit: Any, merged: Progress, basis: str = "") -> Cursor:
@@ -292,6 +294,8 @@ def find_pending(log: TopicLog, state: TableState | None, version: int | None = 
         log.silver, collect_control_rows(open_table(log.spark, log.silver, commits[-1]["version"]))
     )
     cursor = Cursor.at(log, commits[-1], progress.validate_progress(log, merged), basis)
+    if end is not None and any(losses := [tail.state.last_loss for _, tail in sorted(end.tails.items())]):
+        cursor = replace(cursor, losses=compute_digest(losses))
     # If the published version has expired, the progress shows whether anything was merged since.
     if published and is_quiet and first["version"] > published.version:
         if (cursor.lineage, cursor.offsets) == (published.lineage, published.offsets):

@@ -43,7 +43,7 @@ SOURCE_KEYWORDS: dict[str, SettingType] = {
 } | {"partial": bool, "ignore_nulls": bool}
 KEYWORDS: dict[str, SettingType] = {
     **dict.fromkeys(("key_columns", "order_by", "delete_when", "types", "soft_delete"), str),
-    **dict.fromkeys(("sync", "replace", "yes", "dry_run", "deletion_vectors", "history"), bool),
+    **dict.fromkeys(("sync", "replace", "confirm", "yes", "dry_run", "deletion_vectors", "history"), bool),
     "settings": dict,
     **SOURCE_KEYWORDS,
 }

@@ -19,6 +19,7 @@ from lakelog.model.loads import SHORT_ID_LENGTH
 from lakelog.model.text import format_count
 from lakelog.model.topic_properties import HAS_REPLACED_ROWS, TABLE_STARTS
 from lakelog.recovery.restore.removed_inputs import find_lost_files
+from lakelog.setup.lost_periods import LostPeriods, count_lost_in_reload
 from lakelog.setup.lost_rows import LostRows, find_lost_rows, list_gaps
 from lakelog.sources.files.remainder import list_missing, list_overwritten
 from lakelog.sources.protocol import normalize_location
@@ -51,6 +52,7 @@ class LostInput:
 
         identities = sorted({entry.source for entry in self._appends.entries if entry.is_file})
         loaded = [entry for identity in identities for entry in ledger.read_entries(topic.log, identity).values()]
+        self._loaded = loaded
         self._missing = list_missing(loaded, self._present)
         # A dump replaces the dump that it overwrites.
         self._overwritten = [] if self._has_only_dumps else list_overwritten(loaded, self._present)
@@ -70,6 +72,12 @@ class LostInput:
     def files(self) -> list[str]:
         """The loaded files that the sources no longer have."""
         return list(dict.fromkeys([*self._missing_names, *sorted(entry.name for entry in self._overwritten)]))
+
+    def count_periods(self) -> LostPeriods:
+        """Count the periods of the history that the sources cannot give again. Here an overwritten dump matters too."""
+        overwritten = list_overwritten(self._loaded, self._present) if self._has_only_dumps else self._overwritten
+        lost_files = [*self._missing, *overwritten]
+        return count_lost_in_reload(self._topic.log, self._remainders, lost_files, now=self._topic.clock())
 
     def hand_over(self) -> dict[str, str]:
         """Set the lost rows aside. Return the properties that give them, and the reverted input, to the new topic."""

@@ -21,7 +21,7 @@ from lakelog.sources.remainder import Remainder
 from lakelog.storage import frames, tables
 
 if TYPE_CHECKING:
-    from pyspark.sql import DataFrame
+    from pyspark.sql import Column, DataFrame
 
 
 class Gap(NamedTuple):
@@ -100,6 +100,17 @@ def _join_adjacent(gaps: Iterable[Gap]) -> list[Gap]:
     return joined
 
 
+def to_spans(log: TopicLog, gaps: Sequence[Gap]) -> DataFrame:
+    """Return gaps as rows, which `is_in_gap` joins with records."""
+    ddl = "gap_partition INT, gap_first BIGINT, gap_end BIGINT"
+    return frames.create_local_frame(log.spark, ddl, list(map(tuple, gaps)))
+
+
+def is_in_gap() -> Column:
+    """Test whether a record lies in a row of `to_spans`."""
+    return F.expr("`partition` = gap_partition AND `offset` >= gap_first AND `offset` < gap_end")
+
+
 def find_lost_rows(
     log: TopicLog, gaps: Sequence[Gap], remainders: Sequence[tuple[Source, Remainder]], *, doubts_flagged: bool = False
 ) -> LostRows:
@@ -110,15 +121,11 @@ def find_lost_rows(
 
     Cost: reads the latest table, and all that the Kafka and Delta sources have.
     """
-    spans = frames.create_local_frame(
-        log.spark, "gap_partition INT, gap_first BIGINT, gap_end BIGINT", list(map(tuple, gaps))
-    )
-    in_gap = F.expr("`partition` = gap_partition AND `offset` >= gap_first AND `offset` < gap_end")
     rows = read_fresh_rows(log, read_topic_state(log))
     flagged = rows.filter(is_soft()) if doubts_flagged else None
     rows = rows.filter(~is_soft()) if doubts_flagged else rows
     rows = rows.filter("key IS NOT NULL AND (NOT tombstone OR version IS NOT NULL)")
-    rows = rows.join(F.broadcast(spans), in_gap, "left_semi")
+    rows = rows.join(F.broadcast(to_spans(log, gaps)), is_in_gap(), "left_semi")
     candidates = rows if flagged is None else rows.unionAll(flagged)
     # A partial update says nothing about the columns that expired records had set.
     is_exact = not any(source.mapping.partial and remainder.read_records for source, remainder in remainders)

@@ -79,6 +79,7 @@ def init_topic(
     after: str | None,
     accept: bool,
     start_over: bool,
+    loses_history: bool,
     dry_run: bool,
 ) -> dict[str, Any]:
     """Create the topic unless it exists, and return its configuration. See `Lake.init` and `SetupRequest`."""
@@ -91,6 +92,7 @@ def init_topic(
         types=types,
         accept=accept,
         start_over=start_over,
+        loses_history=loses_history,
         dry_run=dry_run,
         deletion_vectors=deletion_vectors,
         history=history,

@@ -30,7 +30,7 @@ from lakelog.model.declarations import TopicDeclaration
 from lakelog.model.hints import spell_option
 from lakelog.model.names import TableRef
 from lakelog.model.records import Types
-from lakelog.model.targets import TARGETS
+from lakelog.model.targets import HISTORY, TARGETS
 from lakelog.model.text import format_count
 from lakelog.model.topic_properties import (
     FORMER_COLUMNS,
@@ -43,7 +43,7 @@ from lakelog.model.topic_properties import (
 )
 from lakelog.publishing import ownership, publish, target
 from lakelog.publishing.state import read_table_state
-from lakelog.setup import kept_options
+from lakelog.setup import kept_options, lost_periods
 from lakelog.setup.kept_settings import ORDERING, keep_settings
 from lakelog.setup.lost_input import LostInput
 from lakelog.setup.topic_setup import Dialog, SetupRequest
@@ -200,6 +200,9 @@ class Replacement:
                 self._dialog.warn(f"The setting {name}={text} {outcome}.")
         if pause := parse_pause(self._name, self.old.properties):
             self._dialog.warn(f"The topic stays {pause.describe()}")
+        history_table = self._find_history_table(texts)
+        if history_table is not None and history_table in self._orphans:
+            lost_periods.review_orphan(self._lake.spark, history_table, self._request, self._dialog)
         if self._topic is None:
             return []
         if TAKEOVER in self.old.properties:
@@ -215,7 +218,15 @@ class Replacement:
             self._dialog.warn(warning)
         if erased_warning := _describe_erased_keys(self._topic, self.old.properties):
             self._dialog.warn(erased_warning)
+        lost_periods.review_history(self._topic.log, lost.count_periods, history_table, self._request, self._dialog)
         return lost.files
+
+    def _find_history_table(self, texts: Mapping[str, str]) -> TableRef | None:
+        """Return the existing history table that a topic with these settings would write again, if there is one."""
+        lake = self._lake
+        setting = config.TopicConfig(texts, lake._context.table.defaults()).text(HISTORY.setting)
+        wanted = target.resolve(lake.spark, lake.root, self._name, setting, HISTORY)
+        return next((table for table in self._published if target.is_same(table, wanted)), None)
 
     def _require_publishable(self, topic: Topic, declared: TopicDeclaration, texts: Mapping[str, str]) -> None:
         types = Types(

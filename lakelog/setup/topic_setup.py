@@ -49,6 +49,7 @@ class SetupRequest:
         start_over: Delete the topic if it exists.
         deletion_vectors: Use deletion vectors in the latest and the published table.
         settings: Topic settings, which replace those that ``init`` would choose.
+        loses_history: Start over even if a history table loses periods.
         history: Add the settings that keep and publish the history.
         earlier_settings: The settings that the topic has already, if it exists.
         keeps_formats: The topic exists, so no date or number format is added to its source.
@@ -68,6 +69,7 @@ class SetupRequest:
     dry_run: bool
     deletion_vectors: bool
     settings: Mapping[str, Any] = field(default_factory=dict)
+    loses_history: bool = False
     history: bool = False
     earlier_settings: Mapping[str, Any] = field(default_factory=dict)
     keeps_formats: bool = False

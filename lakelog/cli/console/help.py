@@ -30,6 +30,7 @@ OPTION_GROUPS: Mapping[str, Collection[str]] = {
     MAIN_OPTIONS: ("delete_when", "sync", "soft_delete"),
     "Rows and columns": (*MAPPING_OPTIONS, "types", "insert_only", "change_only"),
     "The topic": ("setting", "topic_settings", "partitions", "deletion_vectors", "history", "after"),
+    "Starting over": ("start_over", "loses_history"),
     "Files and folders": FOLDER_OPTIONS,
     "File formats": FILE_OPTIONS,
     "Kafka and other sources": (*KAFKA_OPTIONS, "decode", "starting_offsets", "starting_version", "source_option"),

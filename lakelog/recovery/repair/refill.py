@@ -182,6 +182,7 @@ def refill(log: TopicLog, shortfall: Shortfall, properties: Mapping[str, str], *
             cleaned=ends[index],
             deletes_from=firsts[index],
             forgotten=ends[index],
+            last_loss=identity,
             intent=Intent(REPAIR, identity) if rebuild else state.intent,
             erasures=max(state.erasures, len({erasure.id for erasure in erasures})),
         )

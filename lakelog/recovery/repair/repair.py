@@ -219,6 +219,7 @@ def _plan_next_epoch(
             deletes_from=max(tail.state.deletes_from, gaps.records_from(index)),
             # After a manual RESTORE, readers may have seen different records at any of these offsets.
             forgotten=tail.end,
+            last_loss=identity,
             **overrides,
         )
         for index, tail in end.tails.items()

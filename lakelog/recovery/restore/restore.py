@@ -176,7 +176,7 @@ def begin(
             # After a manual RESTORE, readers may have seen different records at any of these offsets.
             states[index] = replace(states[index], forgotten=tail.end)
             if index in missing:
-                states[index] = replace(states[index], cleaned=tail.end, deletes_from=tail.end)
+                states[index] = replace(states[index], cleaned=tail.end, deletes_from=tail.end, last_loss=intent.id)
     written = state.change_state(log, end, states, "repair" if damaged else "intent", now=now, more=more)
     return intent if written else None
 

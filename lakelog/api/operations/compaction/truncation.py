@@ -11,6 +11,7 @@ from lakelog.api.operations.merge import merge_all
 from lakelog.compaction import retention, truncate
 from lakelog.compaction.truncate import LogDependents
 from lakelog.errors import Refused
+from lakelog.latest import kept_history
 from lakelog.metadata import positions
 from lakelog.metadata.progress import read_progress
 from lakelog.metadata.tail import read_log_end
@@ -29,6 +30,7 @@ def truncate_log(context: TopicContext, to_snapshot: str, *, dry_run: bool) -> T
         context.refresh()
     else:
         context.prepare_write()
+    kept_history.require_no_table(context.log)
     entry = time_travel.find_snapshot(context.log, to_snapshot)
     if entry.rule != context.log.rule.to_json():
         raise Refused(
@@ -58,6 +60,7 @@ def truncate_log(context: TopicContext, to_snapshot: str, *, dry_run: bool) -> T
             truncated.to_offsets,
             format_count(truncated.records, "record"),
         )
+    kept_history.warn_of_truncation(context.log, truncated.records, dry_run=dry_run)
     return truncated
 
 
@@ -65,9 +68,11 @@ def delete_records(context: TopicContext, partition: int, offset: int, *, dry_ru
     """Advance a partition's log start offset and remove the records below it, like Kafka's DeleteRecords."""
     end = context.prepare_operation(dry_run=dry_run)
     require_partition(context.name, partition, context.partitions)
+    kept_history.require_no_table(context.log)
     start = retention.require_deletable(context.log, end, read_log_holds(context), partition, offset)
     if dry_run:
         count = retention.count_records_below(context.log, partition, start)
+        kept_history.warn_of_truncation(context.log, count, dry_run=True)
         return RecordsDeleted(context.name, partition, end.tails[partition].state.start, start, count, dry_run=True)
     merge_all(context)
     end = context.prepare_write(pin=True)
@@ -84,6 +89,7 @@ def delete_records(context: TopicContext, partition: int, offset: int, *, dry_ru
         start,
         format_count(removed, "record"),
     )
+    kept_history.warn_of_truncation(context.log, removed, dry_run=False)
     return RecordsDeleted(context.name, partition, before, start, removed)
 
 

@@ -24,7 +24,7 @@ from lakelog.model.names import TableRef
 from lakelog.model.targets import CURRENT, Target
 from lakelog.model.text import format_count
 from lakelog.model.topic_log import TopicLog
-from lakelog.publishing import ownership, publish, survivors, target
+from lakelog.publishing import ownership, publish, surviving_periods, survivors, target
 from lakelog.publishing.attempt import Attempt
 from lakelog.publishing.state import TableState, find_pending, read_state
 from lakelog.publishing.verify import verify_published
@@ -74,7 +74,10 @@ def repair_published(context: TopicContext, plan: RepairPlan, kind: Target) -> N
         plan.warnings.append(str(changed))
         return
     is_rewound = plan.rewind and bool(plan.problems)
-    has_survivors = kind == CURRENT and state is not None and _keep_survivors(context, plan, table, state)
+    if kind == CURRENT:
+        has_survivors = state is not None and _keep_survivors(context, plan, table, state)
+    else:
+        has_survivors = _approve_lost_periods(log, plan)
     if has_survivors or is_rewound:
         version = publishing.require_audit(context)
     elif survey is None and is_incomplete:
@@ -87,8 +90,16 @@ def repair_published(context: TopicContext, plan: RepairPlan, kind: Target) -> N
     _publish(log, plan, table, version, overwrite=is_incomplete or plan.rewind)
 
 
+def _approve_lost_periods(log: TopicLog, plan: RepairPlan) -> bool:
+    """Return whether only the history table has some periods. Raise unless the user confirms that they go."""
+    found = surviving_periods.find_for_topic(log)
+    if found is not None:
+        plan.approve([found.describe()], "publish the history that the log still has", [found.describe_loss()])
+    return found is not None
+
+
 def _publish(log: TopicLog, plan: RepairPlan, table: TableRef, version: int | None, *, overwrite: bool) -> None:
-    written = publish.publish(log, table, version=version, overwrite=overwrite, compare=True)
+    written = publish.publish(log, table, version=version, overwrite=overwrite, compare=True, loses_periods=True)
     plan.done.append(
         f"published {format_count(written.inserted + written.updated + written.deleted, 'row')} to {table}"
     )

@@ -9,7 +9,7 @@ from typing import TYPE_CHECKING, Any
 
 from lakelog.api.binding.context import TopicContext
 from lakelog.api.operations.inspection import describe_topic
-from lakelog.latest import checks, history_columns
+from lakelog.latest import checks, history_columns, kept_history
 from lakelog.maintenance import configure
 from lakelog.metadata.published_table import locate_history
 from lakelog.model import config, history_settings, soft_deletes
@@ -43,6 +43,8 @@ def configure_topic(
     stored = context.settings
     value_type = frames.parse_type(context.log.spark, value, what="value") if value is not None else None
     after, _ = config.apply_changes(stored, validate_settings(settings or {}), context.lake_defaults())
+    former = context.log
+    kept_history.require_kept(former, after, settings or {})
     OrderingRule.from_config(after).version_type(value_type or context.types.value)
     validate_column_settings(after, value_type or context.types.value, settings or {})
     validate_history(after, Types(context.types.key, value_type or context.types.value), settings or {})
@@ -66,6 +68,7 @@ def configure_topic(
         configure.change_settings(context.log, stored, settings, context.lake_defaults(), now=context.clock())
     LOGGER.info("%s: configured %s", context.name, settings if value is None else {**(settings or {}), "value": value})
     described = describe_topic(context)
+    kept_history.warn_of_settings(former, after)
     warnings |= checks.check_rule_changed(context.log, context.name)
     return replace(described, warnings={**described.warnings, **warnings})
 
@@ -109,3 +112,4 @@ def validate_lake_defaults(context: TopicContext, lake_defaults: Mapping[str, st
     rule = OrderingRule.from_config(after)
     rule.version_type(context.types.value)
     configure.validate_rule_change(context.log, rule)
+    kept_history.warn_of_settings(context.log, after)

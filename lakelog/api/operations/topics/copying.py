@@ -38,7 +38,7 @@ from lakelog.model.text import format_count
 from lakelog.model.topic_log import TopicLog
 from lakelog.model.topic_properties import Operation, select_kept
 from lakelog.model.warning import warn
-from lakelog.publishing import target
+from lakelog.publishing import surviving_periods, target
 from lakelog.publishing.ownership import Predecessor
 from lakelog.publishing.publish import require_publishable
 from lakelog.quality import quarantine, suite_loader
@@ -73,6 +73,8 @@ def copy_topic(
     old.prepare_write()
     if take_published and reloading.is_reloading(old) and target.is_published(old.log):
         raise reloading.build_error(old)
+    if take_published:
+        surviving_periods.require_none(old_name, surviving_periods.find_for_topic(old.log))
     request = _compute_digest([old.uuid, reshaping.mapping.select, key, value, partitions, changes])
     table = TableRef.of(context.root, name, "bronze")
     audited = None

@@ -13,6 +13,7 @@ from lakelog.api.operations.topics.inheritance import Inheritance, find_interrup
 from lakelog.api.operations.topics.lifecycle import omit_setting_warnings, remove_remains
 from lakelog.errors import Invalid, InvalidConfig, LakelogError, Refused, extend_message
 from lakelog.ingest.inputs.fitting import keep_widened
+from lakelog.latest import kept_history
 from lakelog.maintenance import configure
 from lakelog.metadata.progress import read_progress
 from lakelog.model import config, soft_deletes
@@ -142,6 +143,7 @@ def _plan_update(lake: BaseLake, name: str, declared: TopicDeclaration, defaults
             f" {setting}, or move it with {move}."
         )
     if changed:
+        kept_history.require_kept(log, after, changed)
         configure.validate_rule_change(log, rule)
         retention.require_sufficient_retention(log, after, now=lake.clock())
     if rule != log.rule and not (merged := read_progress(log)).empty and merged.rule != rule:
