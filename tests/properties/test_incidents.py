@@ -10,8 +10,9 @@ import pytest
 from lakelog import Lake
 from tests.job.catalogs import create_schema
 from tests.platforms.connect_server import connect_to
-from tests.properties.incidents import feeds, sources
+from tests.properties.incidents import feeds, history_episode, sources
 from tests.properties.incidents.episode import Episode
+from tests.properties.incidents.history_episode import HistoryEpisode
 from tests.properties.incidents.operators import Notebook, Terminal
 from tests.properties.incidents.sequences import list_legs, plan_every_operation, plan_fixed, plan_leg
 from tests.sources.databases.servers import PASSWORD, PostgreSQL
@@ -50,9 +51,10 @@ def play(spark, cli, tmp_path, monkeypatch):
             return feeds.DatabaseTable(stack.enter_context(PostgreSQL()))
         return feeds.Folder(tmp_path / "in", source.kind)
 
-    def play_plan(plan):
+    def play_plan(plan, *, has_history=False):
+        episode = HistoryEpisode if has_history else Episode
         with contextlib.ExitStack() as stack:
-            Episode(Terminal(cli), open_feed(plan.source, stack), plan).play()
+            episode(Terminal(cli), open_feed(plan.source, stack), plan).play()
 
     return play_plan
 
@@ -60,7 +62,7 @@ def play(spark, cli, tmp_path, monkeypatch):
 @pytest.mark.required
 @pytest.mark.parametrize("source", SOURCE_CASES)
 def test_fixed_sequence(play, source):
-    play(plan_fixed(source))
+    play(plan_fixed(source), has_history=source in history_episode.SOURCES)
 
 
 @pytest.mark.soak
@@ -73,6 +75,22 @@ def test_every_operation(play, source):
 @pytest.mark.parametrize("leg", [build_case(leg.source, leg, f"{leg.number}-{leg.source.name}") for leg in list_legs()])
 def test_pairs_of_operations(play, leg):
     play(plan_leg(leg))
+
+
+@pytest.mark.soak
+@pytest.mark.parametrize("source", history_episode.SOURCES, ids=lambda source: source.name)
+def test_every_operation_with_a_history_table(play, source):
+    play(plan_every_operation(source), has_history=True)
+
+
+@pytest.mark.soak
+@pytest.mark.parametrize(
+    "leg",
+    [leg for leg in list_legs() if leg.source in history_episode.SOURCES],
+    ids=lambda leg: f"{leg.number}-{leg.source.name}",
+)
+def test_pairs_of_operations_with_a_history_table(play, leg):
+    play(plan_leg(leg), has_history=True)
 
 
 @pytest.mark.parametrize("source", [sources.ARRIVALS, sources.DELTA_EVENTS], ids=lambda source: source.name)

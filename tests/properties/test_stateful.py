@@ -5,7 +5,7 @@ import pytest
 from tests.properties.stateful import checks
 from tests.properties.stateful.episode import STEP_MS, Episode
 from tests.properties.stateful.model import Message, Model
-from tests.properties.stateful.operations import OPERATIONS
+from tests.properties.stateful.operations import OPERATIONS, follow_with_history
 from tests.properties.stateful.runner import run_episode
 from tests.worst_settings import SKIPPING_WARNING, create_worst_session
 
@@ -15,7 +15,8 @@ def play(episode, script):
     for episode.step, name in enumerate(script.split(), 1):
         episode.clock.tick(STEP_MS)
         OPERATIONS[name].run(episode)
-        for check in (checks.status, checks.log, checks.latest):
+        follow_with_history(episode)
+        for check in (checks.status, checks.log, checks.latest, checks.published_history):
             check(episode)
     for check, _ in checks.CHECKS:
         check(episode)
@@ -105,6 +106,28 @@ def test_transformed_files_among_other_loads(spark, tmp_path):
 @pytest.mark.parametrize("seed", [2, 3])
 def test_change_only_columns(spark, tmp_path, seed):
     play(Episode(spark, tmp_path, seed, keys=24), "append_natively append_with_change_only append_natively merge")
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("seed", [1, 3])
+def test_history_table_follows_every_step(spark, tmp_path, seed):
+    script = """
+        attach_history append_natively merge sync update_partially merge revert snapshot truncate clean erase add_column
+        append_natively merge restore
+    """
+    play(Episode(spark, tmp_path, seed, keys=12), script)
+
+
+@pytest.mark.long
+def test_history_table_of_a_compacted_log(spark, tmp_path):
+    script = "append_natively append_natively clean attach_history append_natively merge copy append_natively merge"
+    play(Episode(spark, tmp_path, 2, keys=12), script)
+
+
+@pytest.mark.soak
+@pytest.mark.parametrize("seed", range(4))
+def test_episode_with_a_history_table(spark, tmp_path, seed):
+    run_episode(spark, tmp_path, seed, steps=125, keys=24, cheap=2, history=True)
 
 
 @pytest.mark.soak

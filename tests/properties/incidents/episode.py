@@ -171,7 +171,7 @@ class Episode:
         """Look for the erased values in the current rows of the topic's own tables."""
         erased = {(change.id, change.qty) for change in model.erased}
         for table in self.operator.folder.iterdir():
-            if table.name != "published" and (table / "_delta_log").is_dir():
+            if table.name not in ("published", "history") and (table / "_delta_log").is_dir():
                 rows = DeltaTable(table).to_pyarrow_table(columns=["key", "value"]).to_pylist()
                 stored = {(row["key"]["id"], row["value"]["qty"]) for row in rows if row["key"] and row["value"]}
                 assert not stored & erased, f"{table} has erased values."

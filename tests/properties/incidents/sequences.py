@@ -16,8 +16,8 @@ EVERY_OPERATION = "load load archive compact recover erase pause load restore un
 # as a whole sequence, and are left to the longer ones. ``repair:silver`` names the argument.
 FIXED = {
     sources.FOLDER: "load archive erase replace",
-    sources.ARRIVALS: "load restore",
-    sources.DUMP_FOLDER: "load compact repair:published pause",
+    sources.ARRIVALS: "load compact restore",
+    sources.DUMP_FOLDER: "load load revert repair:published pause",
     sources.DELTA_EVENTS: "load revert copy replace",
     sources.DELTA_ROWS: "load revert replace",
     sources.STAGING: "load replace load",

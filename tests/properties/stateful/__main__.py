@@ -30,9 +30,10 @@ def main() -> int:
         "--skip", nargs="+", default=(), choices=[run.__name__ for run, _ in CHECKS], help="omit these checks"
     )
     parser.add_argument("--worst", action="store_true", help="give the session the most harmful settings")
+    parser.add_argument("--history", action="store_true", help="publish a history table after every step")
     parser.add_argument("--minutes", type=float, default=math.inf, help="finish after this time")
     arguments = parser.parse_args()
-    options = {name: getattr(arguments, name) for name in ("keys", "cheap", "runs", "only", "skip", "worst")}
+    options = {name: getattr(arguments, name) for name in ("keys", "cheap", "runs", "only", "skip", "worst", "history")}
     options["deadline"] = time.monotonic() + 60 * arguments.minutes
     config = {**QUICK_SPARK, "spark.databricks.delta.snapshotPartitions": "1"}
     spark, failures = local_session("lakelog-stateful", master="local[2]", config=config), 0

@@ -4,11 +4,11 @@ from __future__ import annotations
 
 import warnings
 from collections.abc import Callable
-from datetime import datetime, timezone
 from itertools import groupby
 
 from lakelog.errors import IncompleteHistoryWarning, OffsetOutOfRange
-from tests.properties.stateful.episode import Episode, assert_same, collect
+from tests.properties.stateful import history_table
+from tests.properties.stateful.episode import Episode, assert_same, collect, to_number
 from tests.properties.stateful.model import Message, Record, starts_with
 from tests.properties.stateful.operations import draw_state, is_replayable
 
@@ -23,13 +23,6 @@ def check(every: int):
         return run
 
     return register
-
-
-def to_number(cell):
-    """Convert a time to milliseconds. Other cells stay as they are."""
-    if not isinstance(cell, datetime):
-        return cell
-    return round((cell if cell.tzinfo else cell.replace(tzinfo=timezone.utc)).timestamp() * 1000)
 
 
 def describe_row(model, row) -> tuple:
@@ -132,6 +125,11 @@ def _compare_history(episode, topic, *, fresh):
     )
     known = {describe_record(model, record) for record in timeline if record not in model.erased}
     assert {describe_row(model, row) for row in rows} <= known, "the history has a value that the key never had"
+
+
+@check(every=1)
+def published_history(episode):
+    history_table.compare(episode)
 
 
 @check(every=1)

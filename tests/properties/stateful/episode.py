@@ -6,6 +6,7 @@ import itertools
 import random
 from collections import Counter
 from collections.abc import Iterable
+from datetime import datetime, timezone
 from pathlib import Path
 from typing import Any
 
@@ -31,6 +32,7 @@ class Episode:
         types: The type of each value field.
         widened: Whether the tables have Delta's type widening feature, which only Spark can read.
         followed: The version up to which the change feed has been checked.
+        published_history: What the topic's history table should have, once it has been published.
         sent: The requests with a token, which a producer may send again.
         files: The files of a directory source.
         neighbor: Another topic of the lake, with its own model, once a run has needed it.
@@ -77,6 +79,7 @@ class Episode:
         """Continue with a new topic."""
         self.topic, self.native = topic, Lake(self.lake.root, clock=self.clock).topic(topic.name)
         self.widened, self.followed = False, 0
+        self.published_history: Any = None
 
     def create_name(self, prefix: str) -> str:
         return f"{prefix}{next(self._names)}"
@@ -125,6 +128,13 @@ def encode(messages: list[Message]) -> list[dict[str, Any]]:
 def collect(rows: Any) -> list[dict[str, Any]]:
     """Read the rows of either engine as dicts."""
     return rows.toArrow().to_pylist()
+
+
+def to_number(cell):
+    """Convert a time to milliseconds. Other cells stay as they are."""
+    if not isinstance(cell, datetime):
+        return cell
+    return round((cell if cell.tzinfo else cell.replace(tzinfo=timezone.utc)).timestamp() * 1000)
 
 
 def assert_same(what: str, actual: Iterable, expected: Iterable) -> None:

@@ -19,7 +19,7 @@ from pyspark.sql.types import LongType
 
 from lakelog.api.operations.appending.sync import restrict_to_listed_keys, sync_rows
 from lakelog.api.operations.recovery.restore import LOG_NOT_RETURNED
-from lakelog.errors import ExpectedOffsetMismatch, InvalidRequest, LogIncomplete, OffsetOutOfRange, Refused
+from lakelog.errors import Damaged, ExpectedOffsetMismatch, InvalidRequest, LogIncomplete, OffsetOutOfRange, Refused
 from lakelog.log.loads import Appends
 from lakelog.model.mapping import RowMapping
 from lakelog.model.transform import Transform
@@ -30,6 +30,7 @@ from lakelog.sources.files.loading import append_new_files
 from lakelog.sources.jdbc.rebuild import rebuild_topic
 from lakelog.sources.kafka.resync import _delete_rows
 from lakelog.storage import own_session
+from tests.properties.stateful import history_table
 from tests.properties.stateful.episode import Episode, assert_same, collect, encode
 from tests.properties.stateful.model import Message, Model, Timeline, compute_partition, starts_with
 
@@ -537,6 +538,8 @@ def clean(episode):
     episode.topic.roll()
     episode.topic.clean(force=True)
     model.merge()
+    if history_table.is_attached(episode):
+        return
     winners = set(model.find_winners(model.timeline).values())
     kept = {(row["partition"], row["offset"]) for row in collect(episode.reader.read())}
     expired = {record for record in model.expirable if (record.partition, record.offset) not in kept}
@@ -549,6 +552,10 @@ def truncate(episode):
     model, topic = episode.model, episode.topic
     name, state = list(model.snapshots.items())[-1]
     episode.note(name)
+    if history_table.is_attached(episode):
+        with pytest.raises(Refused, match="history table"):
+            topic.truncate(name)
+        return
     if not starts_with(model.timeline, state):
         with pytest.raises(OffsetOutOfRange):
             topic.truncate(name)
@@ -695,6 +702,34 @@ def _compare_published(episode):
     expected = [(key, *model.fill(record.value).values()) for key, record in model.find_live(model.merged).items()]
     assert_same("the published table", (tuple(row.values()) for row in rows), expected)
     assert status.state == "current"
+    history_table.note_publish(episode)
+
+
+@operation(0)
+def attach_history(episode):
+    """Publish the history from now on. Only scripts and ``--history`` do this, as the log then never shrinks."""
+    episode.config[history_table.SETTING] = True
+    with warnings.catch_warnings(record=True) as caught:
+        warnings.simplefilter("always")
+        episode.topic.configure({history_table.SETTING: True})
+    is_compacted = bool(episode.model.removed.intersection(episode.model.timeline) - episode.model.erased)
+    assert not is_compacted or any("may lack earlier periods" in str(warning.message) for warning in caught)
+
+
+def follow_with_history(episode):
+    """Publish after a step, if the topic has a history table. A restore that has restarted the log must stop that."""
+    model = episode.model
+    if not history_table.is_attached(episode) or not (model.merged or episode.published_history):
+        return
+    # Until the publish, only an erasure may have changed the table.
+    history_table.compare(episode)
+    try:
+        publish(episode)
+    except Damaged as error:
+        assert "only the history table" in str(error) and model.unreachable.intersection(model.merged), error
+        history_table.compare(episode)
+        assert episode.topic.repair(confirm=True).losses
+        publish(episode)
 
 
 @operation(0.8, when=lambda episode: episode.model.merged)
@@ -749,7 +784,7 @@ def run_concurrently(episode):
         done = [step.step for step in report.steps if step.outcome == "done"]
         episode.note(f"{report.topic}: {done}")
         one.model.merge()
-        if "clean" in done:
+        if "clean" in done and not history_table.is_attached(one):
             _follow_partial_clean(one)
         _compare_published(one)
 

@@ -16,7 +16,7 @@ import pytest
 from tests.properties.stateful import administration  # noqa: F401 - registers its steps
 from tests.properties.stateful.checks import CHECKS
 from tests.properties.stateful.episode import STEP_MS, Episode
-from tests.properties.stateful.operations import OPERATIONS
+from tests.properties.stateful.operations import OPERATIONS, attach_history, follow_with_history
 from tests.table_sizes import EXCEEDED, set_table_size
 from tests.worst_settings import SKIPPING_WARNING, create_worst_session
 
@@ -43,6 +43,7 @@ def run_episode(
     only: Collection[str] = (),
     skip: Collection[str] = (),
     worst: bool = False,
+    history: bool = False,
     deadline: float = math.inf,
 ) -> int:
     """Run a seed's first steps, and return how many ran. A shorter run is a prefix of a longer one.
@@ -54,6 +55,7 @@ def run_episode(
         only: Use only these operations.
         skip: Leave out these checks, to get past a known failure.
         worst: Run in a session with all settings at their worst.
+        history: Give the topic a history table, and publish after every step.
         deadline: The `time.monotonic` after which the next step is the last.
 
     Raises:
@@ -63,6 +65,8 @@ def run_episode(
         spark = create_worst_session(spark)
         warnings.filterwarnings("ignore", SKIPPING_WARNING)
     episode = Episode(spark, directory, seed, keys)
+    if history:
+        attach_history(episode)
     trace = [f"seed {seed}: {episode.model.partitions} partitions, {episode.config}"]
     for episode.step in range(1, steps + 1):
         episode.clock.tick(STEP_MS)
@@ -78,6 +82,7 @@ def run_episode(
             with pytest.MonkeyPatch.context() as patch:
                 set_table_size(patch, SIZES[episode.step // STEPS_OF_ONE_SIZE % len(SIZES)])
                 _run_timed(name, possible[name].run, episode)
+                follow_with_history(episode)
             state, is_last = episode.random.getstate(), episode.step == steps or time.monotonic() > deadline
             for check, every in CHECKS:
                 interval = every * cheap if every > MAX_NATIVE_INTERVAL else every
@@ -87,7 +92,7 @@ def run_episode(
                     episode.random.setstate(state)
         except Exception as error:
             command = f"python -m tests.properties.stateful {seed} --steps {episode.step} --keys {keys}"
-            command += f" --cheap {cheap} --runs {runs}{' --worst' if worst else ''}"
+            command += f" --cheap {cheap} --runs {runs}{' --worst' if worst else ''}{' --history' if history else ''}"
             command += "".join(
                 f" --{flag} {' '.join(names)}" for flag, names in (("only", only), ("skip", skip)) if names
             )
