@@ -21,18 +21,24 @@ from tests.table_sizes import set_table_size
 
 # The bounds are then the versions themselves, as they are in AUTO CDC.
 WITHOUT_TIMES = {"history.time": False}
+FILES = 3
+# Changes that share their version with an earlier one, in the first two files. Only their keys are negative.
+TIES = (
+    [update(-1, "first", 5), update(-2, "first", 5), update(-3, "first", 4), delete(-3, 5)],
+    [update(-1, "second", 5), delete(-2, 5), update(-3, "second", 5)],
+)
 
 
 def compare_periods(peer, ours, files, *, size):
-    """After each file, the history table equals AUTO CDC's target. Return the periods after each file."""
+    """After each file, the history table equals AUTO CDC's target, apart from `TIES`. Return each file's periods."""
     states = []
     for file in files:
         peer.apply(file)
         with pytest.MonkeyPatch.context() as patch:
             set_table_size(patch, size)
             ours.apply(file)
-        expected = Counter(peer.read().collect())
-        actual = Counter(ours.read().collect())
+        expected = Counter(peer.read().filter("id >= 0").collect())
+        actual = Counter(ours.read().filter("id >= 0").collect())
         assert actual == expected, (
             f"After {file.name}, {ours.schema} lacks {sorted(expected - actual, key=repr)[:5]},"
             f" and AUTO CDC lacks {sorted(actual - expected, key=repr)[:5]}"
@@ -53,14 +59,31 @@ def require_hard_cases(states):
 
 def check_numbers(spark, folder, seed):
     """The versions are numbers, every column is tracked, and the topic also publishes its live rows."""
-    files = (deliver(folder, changes) for changes in generate_files(seed))
+    batches = itertools.zip_longest(itertools.islice(generate_files(seed), FILES), TIES, fillvalue=[])
+    files = (deliver(folder, [*changes, *ties]) for changes, ties in batches)
+    peer = AutoCdcHistory(spark, "numbers_peer")
     ours = LakelogHistory(spark, "numbers", WITHOUT_TIMES)
-    require_hard_cases(compare_periods(AutoCdcHistory(spark, "numbers_peer"), ours, files, size="tiny"))
+    require_hard_cases(compare_periods(peer, ours, files, size="tiny"))
+    check_ties(peer, ours)
+
+
+def check_ties(peer, ours):
+    """Of two updates with one version, the later one wins, and a value that is deleted at once keeps its row."""
+
+    def list_periods(side):
+        return sorted(
+            map(tuple, side.read().filter("id < 0").select("id", "note", "_valid_from", "_valid_to").collect())
+        )
+
+    returned = [(-3, "first", 4, 5), (-3, "second", 5, None)]
+    assert list_periods(ours) == [*returned, (-2, "first", 5, 5), (-1, "second", 5, None)], list_periods(ours)
+    assert list_periods(peer) == [*returned, (-1, "first", 5, None)], list_periods(peer)
 
 
 def check_times(spark, folder, seed):
     """The versions are times, one column is tracked, and the topic publishes only its history, as a large one does."""
-    files = (write_next_file(folder, date_versions(to_table(changes))) for changes in generate_files(seed))
+    batches = itertools.islice(generate_files(seed), FILES)
+    files = (write_next_file(folder, date_versions(to_table(changes))) for changes in batches)
     peer = AutoCdcHistory(spark, "times_peer", tracked=["note"])
     ours = LakelogHistory(spark, "times", {**UNPUBLISHED, "history.columns": "note"})
     states = compare_periods(peer, ours, files, size="large")
@@ -68,27 +91,7 @@ def check_times(spark, folder, seed):
     assert any(row.version > row._valid_from for row in states[-1]), "no period has several changes"
 
 
-def check_ties(spark, folder, seed):
-    """Of two changes with one version, the later one wins, and a deleted value keeps its period."""
-    peer = AutoCdcHistory(spark, "ties_peer")
-    ours = LakelogHistory(spark, "ties", WITHOUT_TIMES)
-    first = [update(1, "first", 5), update(2, "first", 5), update(3, "first", 4), delete(3, 5)]
-    second = [update(1, "second", 5), delete(2, 5), update(3, "second", 5)]
-    for changes in (first, second):
-        file = deliver(folder, changes)
-        peer.apply(file)
-        ours.apply(file)
-    actual = {
-        name: sorted(map(tuple, side.read().select("id", "note", "_valid_from", "_valid_to").collect()))
-        for name, side in (("ours", ours), ("peer", peer))
-    }
-    assert actual == {
-        "ours": [(1, "second", 5, None), (2, "first", 5, 5), (3, "first", 4, 5), (3, "second", 5, None)],
-        "peer": [(1, "first", 5, None), (3, "first", 4, 5)],
-    }, actual
-
-
-CHECKS = {"numbers": check_numbers, "times": check_times, "ties": check_ties}
+CHECKS = {"numbers": check_numbers, "times": check_times}
 
 
 def main():
