@@ -245,3 +245,20 @@ def test_it_can_be_added_later_and_leaves_out_unpublished_columns(lake, tmp_path
     plans.configure({"publish.history.table": True, "publish.table": shared})
     with pytest.raises(Refused, match="is the history table of the topic plans"):
         plans.publish(overwrite=True)
+
+
+@pytest.mark.long
+def test_dated_dumps_give_periods_with_an_open_end_and_a_revert_removes_one(lake, tmp_path):
+    dumps = tmp_path / "dumps"
+    dumps.mkdir()
+    (dumps / "plans-2024-01-01.csv").write_text("id,plan\n1,free\n2,team\n")
+    settings = {"publish.table": False, "history.open.end": "9999-12-31"}
+    config = lake.init("plans", dumps, key_columns="id", order_by="none", sync=True, history=True, settings=settings)
+    lake.run(config)
+    (dumps / "plans-2024-01-03.csv").write_text("id,plan\n1,wrong\n2,team\n")
+    (dumps / "plans-2024-01-05.csv").write_text("id,plan\n1,pro\n2,team\n")
+    lake.run(config)
+    plans = lake.topic("plans")
+    assert list_periods(plans) == [(1, "free", 1, 3), (1, "wrong", 3, 5), (1, "pro", 5, 31), (2, "team", 1, 31)]
+    plans.revert("plans-2024-01-03.csv", publish=True)
+    assert list_periods(plans) == [(1, "free", 1, 5), (1, "pro", 5, 31), (2, "team", 1, 31)]
