@@ -119,6 +119,7 @@ def _has_kafka_jars() -> bool:
 def spark(tmp_path_factory: pytest.TempPathFactory) -> Iterator[SparkSession]:
     """The shared Spark session, with two cores, small shuffles and a temporary warehouse."""
     from lakelog.storage.session import local_session
+    from tests import local_fs
 
     if CONNECT:
         yield from _start_connect_session(str(tmp_path_factory.mktemp("warehouse")))
@@ -126,6 +127,7 @@ def spark(tmp_path_factory: pytest.TempPathFactory) -> Iterator[SparkSession]:
     with pytest.MonkeyPatch.context() as patch:
         if QUICK:
             patch.setenv("JDK_JAVA_OPTIONS", SHARED_JAVA, prepend=" ")
+            patch.setenv("SPARK_DIST_CLASSPATH", str(local_fs.build_class_path()), prepend=os.pathsep)
         session = local_session(
             "lakelog-tests",
             master="local[2]",
