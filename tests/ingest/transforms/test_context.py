@@ -104,6 +104,18 @@ def test_dump_in_parts_and_the_empty_name_of_a_file(lake, tmp_path):
         lake.init("other", tmp_path / "in", transform=clean, key_columns="id", sync=True, recursive=True)
 
 
+@pytest.mark.classic("The CLI starts its own session")
+def test_a_repeated_init_only_warns_of_the_empty_name_of_a_file(spark, cli, tmp_path, monkeypatch):
+    """The topic does not store that column, so its rows are right."""
+    monkeypatch.chdir(tmp_path)
+    write("in/1.csv", "id,qty\n1,1\n")
+    write("silver.py", "def clean(df):\n    return df.selectExpr('*', '0 AS file')\n")
+    init = "init orders ./in --key-columns id --order-by none --transform silver:clean --select id,qty"
+    succeed(cli, init)
+    write("silver.py", "def clean(df):\n    return df.selectExpr('*', 'input_file_name() AS file')\n")
+    assert "calls input_file_name(), which is empty here" in succeed(cli, init)
+
+
 def test_trial_of_a_compacted_table_over_spark_connect(spark, tmp_path, monkeypatch):
     def insert(*versions):
         for rows in versions:
