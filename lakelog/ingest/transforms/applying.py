@@ -56,6 +56,7 @@ class TransformedInput(TabularInput):
         call_on_old_delivery: Likewise, as if the delivery were years old. None if the function does not ask for it.
         rows_in: The number of rows that the function was given.
         rows_out: The number of rows that it returned.
+        is_current: They come from a table of current rows, whose removed rows bypass the function.
     """
 
     call_again: Callable[[], DataFrame] = field(kw_only=True)
@@ -65,6 +66,7 @@ class TransformedInput(TabularInput):
     call_on_old_delivery: Callable[[DataFrame], DataFrame | None] = field(kw_only=True)
     rows_in: int = field(default=0, kw_only=True)
     rows_out: int = field(default=0, kw_only=True)
+    is_current: bool = field(default=False, kw_only=True)
 
 
 class _Result(NamedTuple):
@@ -147,6 +149,7 @@ def open_records(
         call_on_old_delivery=application.call_on_old_delivery,
         rows_in=result.counts.get(ROWS_IN, application.rows_in),
         rows_out=result.counts["size"],
+        is_current=records.keeps_keys,
     )
     expanded = expand_structs(table, tuple(side for side in ("key", "value") if side not in flatten_types(types)))
     if records.on_result is not None:

@@ -24,6 +24,7 @@ from lakelog.ingest.inputs.tabular import IS_UPDATE
 from lakelog.ingest.messages.kafka import KafkaRecords
 from lakelog.ingest.request import Request
 from lakelog.ingest.staging.spark import Batch
+from lakelog.ingest.transforms.applying import TransformedInput
 from lakelog.latest.erasure import erased_keys
 from lakelog.latest.soft_deletes import find_flag
 from lakelog.log.append import AppendOptions
@@ -289,7 +290,10 @@ def _flag_revivals(attempt: Attempt, batch: Batch) -> dict[str, int]:
     log = attempt.log
     warnings = {}
     had_barriers = HAS_BARRIERS in attempt.properties
-    if (had_barriers or batch.barriers) and _may_be_redelivered(attempt) and not log.config.flag(SKIP_OLDER):
+    opened = attempt.input.opened
+    # A key that is back in a table of current rows is live, whatever its version.
+    is_doubtful = _may_be_redelivered(attempt) and not (isinstance(opened, TransformedInput) and opened.is_current)
+    if (had_barriers or batch.barriers) and is_doubtful and not log.config.flag(SKIP_OLDER):
         warnings = revivals.check_batch(log, batch, attempt.end, is_shared=attempt.options.is_shared)
     if batch.barriers and not had_barriers:
         redelivery.enable_check(log, HAS_BARRIERS)
