@@ -102,9 +102,22 @@ def require_unused(log: TopicLog, definition: Definition, known: Collection[str]
     stored = index_fields(definition.schema)
     new = index_fields(columns.build_schema(columns.select_types(log))).keys() - set(map(fold_name, known))
     for name in sorted(stored[folded].name for folded in new & stored.keys()):
-        if _is_used(definition, name):
+        if not _was_flag(log, definition, name) and _is_used(definition, name):
             problem = f"the topic's new column {name} would overwrite the table's own column of that name"
             raise _refuse(log, definition, problem, "Give one of them another name, leave one out")
+
+
+def _was_flag(log: TopicLog, definition: Definition, name: str) -> bool:
+    """Return whether a column is to flag deleted rows, as it did before soft deletes were turned off."""
+    flag = columns.find_flag(log)
+    if flag is None or fold_name(flag.name) != fold_name(name):
+        return False
+    return any(cursor.flag == str(flag) for cursor in _list_cursors(log, definition))
+
+
+def _list_cursors(log: TopicLog, definition: Definition) -> list[Cursor]:
+    commits = tables.read_history(log.spark, definition.table, WHOLE_HISTORY)
+    return [cursor for cursor in map(Cursor.parse, commits) if cursor]
 
 
 def require_own_time_column(log: TopicLog, definition: Definition) -> None:
@@ -114,8 +127,8 @@ def require_own_time_column(log: TopicLog, definition: Definition) -> None:
         return
     if name in list_time_columns(log, definition.detail["id"]):
         return
-    cursors = map(Cursor.parse, tables.read_history(log.spark, definition.table, WHOLE_HISTORY))
-    if not any(cursor and cursor.time_column == name for cursor in cursors) and _is_used(definition, field.name):
+    was_time_column = any(cursor.time_column == name for cursor in _list_cursors(log, definition))
+    if not was_time_column and _is_used(definition, field.name):
         problem = f"{TIME_SETTING} would overwrite the table's own column {field.name}"
         raise _refuse(log, definition, problem, f"Give {TIME_SETTING} a new name, such as _published_at")
 
