@@ -260,7 +260,9 @@ def _derive_types(
     is_marker_read = marker and marker.column.lower() in [path[0].lower() for path in find_references(condition)]
     if marker and is_marker_read and marker.column not in (*keys, *order):
         del columns[marker.column]
+    mapping = RowMapping.of(*map(source.get, MAPPING_OPTIONS))
     if flag is not None and flag.name.lower() in [path[0].lower() for path in find_references(condition)]:
+        warnings += sample_checks.find_lost_delete_times(flag, mapping)
         # The flag of deleted rows takes the place of the source's own.
         columns = {
             name: kind for name, kind in columns.items() if name.lower() != flag.name.lower() or name in (*keys, *order)
@@ -284,7 +286,6 @@ def _derive_types(
     if columns.keys() <= set(keys):
         columns[UNUSED_FIELD] = BooleanType()
     types = split_schema(spark, build_struct(columns), keys, stated=sample.stated, comments=sample.comments)
-    mapping = RowMapping.of(*map(source.get, MAPPING_OPTIONS))
     if mapping.transforms and spark is not None:
         parsed = Types(*(frames.parse_type(spark, types[side], what=side) for side in ("key", "value")))
         _check_mapping(sample, mapping, parsed)
