@@ -120,11 +120,12 @@ class BoundFunction:
             )
         if missing := [name for name in self._unfilled if name not in (self._rows_name, *self.wanted)]:
             setting = locate_source_option(TRANSFORM_ARGS, dict.fromkeys([*transform.arguments, *missing], "..."))
-            options = " ".join(f"--source-option {TRANSFORM_ARGS}.{name}=VALUE" for name in missing)
+            values = [f"{TRANSFORM_ARGS}.{name}=VALUE" for name in missing]
+            options = choose_hint("", f" With init or adopt, add `--source-option {' --source-option '.join(values)}`.")
             return reject_result(
                 transform,
                 f"has no value for {', '.join(missing)}.",
-                f"Set {setting}.{choose_hint('', f' With init or adopt, add `{options}`.')}",
+                f"Set {setting}.{options}",
             )
         return None
 
