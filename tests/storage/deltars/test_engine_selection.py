@@ -116,7 +116,7 @@ def test_commands_use_selected_engine(cli: Callable[..., CliResult], beyond: lis
     } == list_engine_commands()
 
     def opened(command: str) -> str:
-        answer = cli(f"--root ./lake {command}")
+        answer = cli(command if "--root" in command else f"--root ./lake {command}")
         assert answer.out == "" and answer.err.count("\n") == 1
         return answer.err.partition("(")[2].partition(")")[0]
 
