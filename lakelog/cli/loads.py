@@ -105,6 +105,12 @@ def _print_reverted(result: Reverted, *, line: Callable[[str], None] = output.pr
             for side, absent in (("before", "added"), ("after", "removed"))
         )
         line(f"    {output.format_cell(sample['key'])}: {before} -> {after}")
+    if result.periods is not None:
+        line(
+            "  periods of the history: {added} to add, {changed} to change, {removed} to remove".format(
+                **result.periods
+            )
+        )
     if result.dumps:
         dumps = _join_first([name.rpartition("/")[2] for name in result.dumps])
         line(f"  later dumps keep their rows, including {result.kept:,} of these records: {dumps}")

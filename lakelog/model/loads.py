@@ -79,6 +79,8 @@ class Reverted(Result):
         undo: The call or command that undoes it. None in a dry run, or if nothing was changed.
         published: The publish that followed, if ``publish=True`` was given and the topic has a published table.
         view: The catalog view that readers query, if the topic has no published table.
+        periods: In a dry run, the numbers of periods that would be ``added``, ``changed`` and ``removed`` in the
+            history table. None if the topic has no such table, or the load has no records.
     """
 
     _SHOWN = (
@@ -118,6 +120,7 @@ class Reverted(Result):
     undo: str | None = None
     published: Published | None = None
     view: str | None = None
+    periods: dict[str, int] | None = None
 
 
 @dataclass(frozen=True)

@@ -37,12 +37,17 @@ def read_periods(
     records = plan_pinned_query(log, history.build_history_records_sql(log, _pin(log, pending)))
     if touched is not None:
         records = touched.narrow(log, records, _list_key_sql(log))
+    return compute_periods(log, erased.exclude_erased(records, log.uuid, erasures))
+
+
+def compute_periods(log: TopicLog, records: DataFrame) -> DataFrame:
+    """Turn all records of some keys into their periods, in the table's columns."""
     query = history.build_flat_intervals_sql(log, f"SELECT * FROM {RECORDS}")  # noqa: S608 - the name is a constant
     # With a DataFrame as an argument, the text is a template, and a column's name may have braces.
     template = query.replace("{", "{{").replace("}", "}}")
     periods = log.spark.sql(
         f"WITH {RECORDS} AS (SELECT * FROM {{records}}) {template}",  # noqa: S608 - names are quoted
-        records=erased.exclude_erased(records, log.uuid, erasures),
+        records=records,
     )
     return periods.select(*[quote_identifier(name) for name, _, _ in columns.list_columns(columns.select_types(log))])
 

@@ -94,6 +94,8 @@ def test_late_repeated_and_deleting_changes_rewrite_only_their_periods(lake, pla
         assert_equals_view(plans)
         assert plans.status().history.state == "current"
         assert plans.verify().problems == []
+        planned = plans.revert(plans.loads()[0].id, dry_run=True)
+        assert planned.periods == {"added": 0, "changed": 2, "removed": 2}
 
 
 @pytest.mark.long
@@ -260,5 +262,23 @@ def test_dated_dumps_give_periods_with_an_open_end_and_a_revert_removes_one(lake
     lake.run(config)
     plans = lake.topic("plans")
     assert list_periods(plans) == [(1, "free", 1, 3), (1, "wrong", 3, 5), (1, "pro", 5, 31), (2, "team", 1, 31)]
+    planned = plans.revert("plans-2024-01-03.csv", dry_run=True)
+    assert (planned.changed, planned.periods) == (0, {"added": 0, "changed": 1, "removed": 1})
     plans.revert("plans-2024-01-03.csv", publish=True)
     assert list_periods(plans) == [(1, "free", 1, 5), (1, "pro", 5, 31), (2, "team", 1, 31)]
+
+
+@pytest.mark.long
+def test_the_preview_of_a_revert_counts_the_periods_that_later_dumps_keep(lake, tmp_path, cli):
+    plans = lake.create_topic("plans", key="id INT", value="plan STRING", config={"history.time": True})
+    plans.configure({"publish.history.table": True})
+    for number, lines in {1: "1,a 2,a 3,a 4,a 5,a", 3: "1,b 2,a 5,a", 5: "1,b 2,a 4,a 5,a"}.items():
+        path = tmp_path / f"plans-2024-01-0{number}.csv"
+        path.write_text("\n".join(["id,plan", *lines.split(), ""]))
+        lake.clock.tick(1000)
+        plans.sync(str(path), confirm=True)
+    plans.merge()
+    plans.publish()
+    shown = cli(["--root", lake.root, "revert", "plans", "plans-2024-01-03.csv", "--dry-run"]).out
+    assert "periods of the history: 1 to add, 3 to change, 2 to remove" in shown
+    assert summarize(plans.revert("plans-2024-01-03.csv", publish=True).published) == ("compare", 1, 3, 2)

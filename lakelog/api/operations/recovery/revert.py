@@ -25,6 +25,7 @@ from lakelog.model.warning import warn
 from lakelog.recovery.revert import entries, steps
 from lakelog.recovery.revert.changes import KINDS, Changes, compute_changes
 from lakelog.recovery.revert.overwrites import describe_later_overwrites
+from lakelog.recovery.revert.periods import count_changed_periods
 from lakelog.recovery.revert.target import Target, choose, list_revertible
 
 LOGGER = logging.getLogger("lakelog")
@@ -52,7 +53,8 @@ def revert_loads(context: TopicContext, names: Sequence[str], *, dry_run: bool, 
             warn(text, subject=log.name)
         if dry_run:
             samples = changes.collect_samples(log) if changes else []
-            return replace(_add_counts(context, result, changes), samples=samples, dry_run=True)
+            periods = count_changed_periods(log, state, changes) if changes else None
+            return replace(_add_counts(context, result, changes), samples=samples, periods=periods, dry_run=True)
 
         intent = steps.begin(log, target, state.end, now=context.clock(), reload=reload)
         if intent is None:
