@@ -12,7 +12,7 @@ from lakelog.ingest.inputs.tabular import get_column
 from lakelog.ingest.request import Request, list_warning_columns
 from lakelog.ingest.staging import spark as staging
 from lakelog.ingest.staging.row_hazards import build_suspects
-from lakelog.latest.change_times import records_dump_times
+from lakelog.latest.change_times import build_starts_too_late_sql, records_dump_times
 from lakelog.model import derived
 from lakelog.model.equality import build_comparable_sql
 from lakelog.model.records import build_timestamp
@@ -27,7 +27,8 @@ if TYPE_CHECKING:
     from lakelog.model.topic_log import TopicLog
 
 OUTCOMES = ("inserted", "updated", "deleted", "unchanged", "late", "erased")
-# The outcome of an unchanged row that is appended because it has a later version. It counts as unchanged.
+# The outcome of an unchanged row that is appended because it has a later version, or because the dump gives its period
+# in the history an earlier start. It counts as unchanged.
 CONFIRMED = "confirmed"
 
 
@@ -75,7 +76,7 @@ def compare_dump(
 
     Cost: the dump and the current rows are each read, shuffled and sorted once. Only the differences are cached.
     """
-    rows = _classify_rows(log, dump, current, now).filter("outcome IS NOT NULL")
+    rows = _classify_rows(log, dump, current, now, dump_time).filter("outcome IS NOT NULL")
     if is_erased is not None:
         outcome = F.col("outcome")
         rows = rows.withColumn("outcome", F.when((outcome == "inserted") & is_erased, "erased").otherwise(outcome))
@@ -128,7 +129,9 @@ def _add_dump_time(log: TopicLog, changes: DataFrame, dump_time: datetime.dateti
     return changes.withColumn("headers", derived.add_header(F.col("headers"), derived.DUMP_TIME, text))
 
 
-def _classify_rows(log: TopicLog, dump: Request, current: DataFrame, now: int) -> DataFrame:
+def _classify_rows(
+    log: TopicLog, dump: Request, current: DataFrame, now: int, dump_time: datetime.datetime | None
+) -> DataFrame:
     """Join the dump with the current rows, and add each key's ``outcome``, which is NULL if nothing changes."""
     from pyspark.sql import Window
 
@@ -149,6 +152,7 @@ def _classify_rows(log: TopicLog, dump: Request, current: DataFrame, now: int) -
         *("partition", "key", F.col("value").alias("old"), F.col("version").alias("old_version")),
         (~F.col("tombstone")).alias("was_live"),
         derived.read_header(derived.VERSION).eqNullSafe(derived.CLOCK).alias("old_clock"),
+        F.expr(build_starts_too_late_sql(log, dump_time)).alias("starts_too_late"),
     )
     rows = new.withColumn("invalid", F.col("invalid") | repeated).join(old, ["partition", "key"], "full_outer")
 
@@ -158,7 +162,9 @@ def _classify_rows(log: TopicLog, dump: Request, current: DataFrame, now: int) -
     same = F.expr(" <=> ".join(build_comparable_sql(side, log.types.value) for side in ("value", "old")))
     own = _select_own_version(log)
     is_newer = own.isNotNull() & F.coalesce(own > old_version, F.lit(True)) if own is not None else F.lit(False)
-    rows = rows.filter(F.col("invalid") | (is_live != was_live) | (is_live & (~same | is_newer)))
+    rows = rows.filter(
+        F.col("invalid") | (is_live != was_live) | (is_live & (~same | is_newer | F.col("starts_too_late")))
+    )
     rows = rows.withColumn(CONFIRMED, is_live & was_live & same)
     rows = rows.withColumns(_assign_versions(log, is_live, now))
     loses = old_version.isNotNull() & ~F.coalesce(log.rule.version() >= old_version, F.lit(False))
@@ -174,7 +180,7 @@ def _classify_rows(log: TopicLog, dump: Request, current: DataFrame, now: int) -
     added = {"outcome": outcome, "tied": tied}
     if log.rule.uses_create_time(log.config):
         added["repeats_version"] = log.rule.version() == old_version
-    return rows.withColumns(added).drop("old", "old_version", "old_clock", CONFIRMED)
+    return rows.withColumns(added).drop("old", "old_version", "old_clock", "starts_too_late", CONFIRMED)
 
 
 def _select_own_version(log: TopicLog) -> Column | None:

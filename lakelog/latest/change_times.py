@@ -14,11 +14,13 @@ Both engines compute in microseconds since 1970. A date or a time without a zone
 
 from __future__ import annotations
 
+import datetime
 from typing import TYPE_CHECKING, Any, NamedTuple
 
 from lakelog.ingest.values.scalars import MICROS_PER_DAY
 from lakelog.model import history_settings
 from lakelog.model.derived import TIME_HEADERS, records_times
+from lakelog.model.records import as_datetime
 from lakelog.model.topic_log import TopicLog
 
 if TYPE_CHECKING:
@@ -38,6 +40,8 @@ FROM_MICROS = {
 }
 NO_TIME = "CAST(NULL AS BIGINT)"
 TIME_HEADER_LIST = ", ".join(f"'{name}'" for name in TIME_HEADERS)
+# Under these strategies, a row that is appended again keeps its version.
+DATED_APART = ("offset", "column")
 
 
 class RecordTimes(NamedTuple):
@@ -223,3 +227,21 @@ def records_dump_times(log: TopicLog) -> bool:
     """Return whether the records of a dump get its time. Under a time column, even a compacted history needs that."""
     bounds = find_time_bounds(log)
     return records_times(log.config) or (bounds is not None and bounds.ordering > 0)
+
+
+def build_starts_too_late_sql(log: TopicLog, dump_time: datetime.datetime | None) -> str:
+    """Build the condition that only its timestamp dates a record, and that this is after the time of a dump.
+
+    An adopted row is an example. If the dump has that row, it is appended again, so that its period starts in time.
+    """
+    bounds = find_time_bounds(log)
+    if dump_time is None or bounds is None or not records_times(log.config) or log.rule.strategy not in DATED_APART:
+        return "false"
+    times = bounds.spark_times
+    micros = (dump_time - as_datetime(0)) // datetime.timedelta(microseconds=1)
+    return f"{times.version} IS NULL AND NOT ({times.has_header}) AND {times.record} > {micros}L"
+
+
+def joins_equal_periods(log: TopicLog) -> bool:
+    """Return whether a new version with the same values continues a period, because no column or bound shows it."""
+    return log.config.flag(history_settings.TIME) and log.rule.versioned and not log.rule.columns

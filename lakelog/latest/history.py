@@ -12,7 +12,7 @@ from typing import Any
 
 from lakelog.errors import IncompleteHistoryWarning
 from lakelog.latest import history_columns
-from lakelog.latest.change_times import FROM_MICROS, find_time_bounds
+from lakelog.latest.change_times import FROM_MICROS, find_time_bounds, joins_equal_periods
 from lakelog.latest.fresh import TopicState, build_records_sql, build_stored_sql
 from lakelog.latest.ordering_sql import build_below_offsets_sql, build_intervals_sql
 from lakelog.latest.period_ids import build_period_id_sql
@@ -112,7 +112,7 @@ def build_flat_intervals_sql(log: TopicLog, records: str) -> str:
 def _build_tracked_sql(log: TopicLog) -> str | None:
     names = list_tracked_columns(log)
     if names is None:
-        return None
+        return build_comparable_sql("value", log.types.value) if joins_equal_periods(log) else None
     value_type: Any = log.types.value
     fields = [
         f"{build_comparable_sql(f'value.{quote_identifier(name)}', value_type[name].dataType)} AS f{index}"

@@ -15,7 +15,7 @@ from functools import cached_property, reduce
 from typing import TYPE_CHECKING, cast
 
 from lakelog.latest import history, history_columns, ordering_sql
-from lakelog.latest.change_times import find_time_bounds
+from lakelog.latest.change_times import find_time_bounds, joins_equal_periods
 from lakelog.latest.fresh import TopicState
 from lakelog.latest.key_filter import MAX_KEYS, KeyFilter
 from lakelog.latest.native_scan import build_flat_fields, flatten_columns, require_latest_table
@@ -157,7 +157,7 @@ class NativeReader:
         """Select the columns in ``history.columns`` from a value in the form of `_build_comparable_sql`."""
         tracked = list_tracked_columns(self.log)
         if tracked is None:
-            return None
+            return "value" if joins_equal_periods(self.log) else None
         numbers = [self._schema["value"].dataType.names.index(name) + 1 for name in tracked]
         fields = ", ".join(f"f{number} := value.f{number}" for number in numbers)
         return f"struct_pack({fields})" if fields else "true"
