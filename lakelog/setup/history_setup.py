@@ -2,11 +2,14 @@
 
 from __future__ import annotations
 
+import posixpath
 import re
 from collections.abc import Collection, Mapping
 from typing import Any
 
 from lakelog.ingest.columns import fold_name
+from lakelog.ingest.files.name_dates import split_date
+from lakelog.ingest.files.partitions import parse_folders
 from lakelog.model import history_settings
 from lakelog.model.column_settings import TIME_TYPES
 from lakelog.model.config import HISTORY_COLUMNS, HISTORY_TABLE, format_setting
@@ -34,6 +37,20 @@ def list_export_times(sample: Sample) -> list[str]:
             if values and None not in values and 2 * len(set(values)) <= len(values):
                 names.append(column.name)
     return names
+
+
+def list_date_folders(sample: Sample) -> list[str]:
+    """List the columns that come from the folders with a dump's date, such as ``dt=2026-05-06`` or ``month=05``."""
+    names: set[str] = set()
+    for path in sample.inputs:
+        folders = posixpath.dirname(path)
+        # The slash keeps the last folder from being taken for a file.
+        rest, date, _ = split_date(f"{folders}/")
+        if date:
+            first = rest.partition("@")[0].count("/")
+            dated = folders.split("/")[first : first + date.count("/") + 1]
+            names.update(map(fold_name, parse_folders(dated)))
+    return [name for name in sample.schema.names if fold_name(name) in names]
 
 
 def leave_untracked(names: Collection[str], keys: Collection[str], stored: Collection[str] | None) -> dict[str, str]:

@@ -232,13 +232,13 @@ def _untrack_clocks(
     """Return the setting that keeps a column from the clock from starting a period with every load."""
     names = request.source.mapping.trace_volatile(unmapped.find_volatile() if isinstance(unmapped, Sample) else ())
     if request.choices.sync and isinstance(sample, Sample):
-        names += history_setup.list_export_times(sample)
+        names += [*history_setup.list_export_times(sample), *history_setup.list_date_folders(sample)]
     stored = None if request.adopted is None else request.adopted.topic_columns.names
     settings = history_setup.leave_untracked(names, init.split_names(request.choices.key_columns), stored)
     for name, value in settings.items():
         dialog.inform(
-            f"Using {name}={value}, because a column that comes from the clock or is random would start a period for"
-            f" every row in each load. To track all columns, set {name} to *."
+            f"Using {name}={value}, because a column that has the time of the load or export, or is random, would start"
+            f" a period for every row in each load. To track all columns, set {name} to *."
         )
     return settings
 

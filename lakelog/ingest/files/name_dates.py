@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import contextlib
 import datetime
+import itertools
 import re
 from collections.abc import Mapping, Sequence
 from typing import NamedTuple
@@ -83,10 +84,17 @@ def read_dump_time(paths: Sequence[str], day: datetime.date | None = None) -> da
     return datetime.datetime.combine(days.pop(), datetime.time(hour, minute, second), datetime.timezone.utc)
 
 
-def read_dump_times(dumps: Sequence[Sequence[str]]) -> list[datetime.datetime | None]:
-    """Apply `read_dump_time` to the paths of dumps that are in order, which can settle how to read ``02-01-2026``."""
+def read_dump_times(dumps: Sequence[Sequence[str]], names: Sequence[str] = ()) -> list[datetime.datetime | None]:
+    """Apply `read_dump_time` to the paths of dumps that are in order, which can settle how to read ``02-01-2026``.
+
+    Args:
+        names: Each dump's name below its source's directory, or a blank. Any of those folders may have the date.
+    """
     matches = [OWN_NAME.search(paths[0]) if paths else None for paths in dumps]
-    days = [split_date(match[1]).days if match else {} for match in matches]
+    days = [
+        split_date(name or (match[1] if match else "")).days
+        for name, match in itertools.zip_longest(names, matches, fillvalue=None)
+    ]
     # A name with the year first says nothing about the others.
     doubtful = [options for options in days if options and set(options) != {"year_first"}]
 

@@ -50,7 +50,8 @@ def list_dumps(appends: Appends) -> list[Dump]:
 def date_dumps(appends: Appends) -> dict[str, datetime.datetime]:
     """Return the time of each whole dump by its id: the date in its name, or else the time of its load."""
     dumps = list_dumps(appends)
-    times = read_dump_times([dump.files for dump in dumps])
+    names = [next((entry.name for entry in appends.get_entries(dump.id) if entry.is_file), "") for dump in dumps]
+    times = read_dump_times([dump.files for dump in dumps], names)
     return {dump.id: time or as_datetime(dump.appended_ms) for dump, time in zip(dumps, times, strict=True)}
 
 
