@@ -10,12 +10,16 @@ from collections.abc import Mapping
 from typing import Any
 
 from lakelog.errors import InvalidConfig, Refused
+from lakelog.ingest.files.name_dates import split_date
+from lakelog.latest.change_times import find_time_bounds
+from lakelog.log.loads import Appends
 from lakelog.metadata.published_table import is_enabled, locate_history
 from lakelog.metadata.tail import read_log_end
 from lakelog.model.config import HISTORY_TABLE, TopicConfig, parse
-from lakelog.model.hints import command_hint
-from lakelog.model.history_settings import KEEP
-from lakelog.model.text import format_count
+from lakelog.model.derived import records_times
+from lakelog.model.hints import cli_hint, command_hint
+from lakelog.model.history_settings import KEEP, TIME
+from lakelog.model.text import choose_hint, format_count
 from lakelog.model.topic_log import TopicLog
 from lakelog.model.warning import warn
 
@@ -60,7 +64,7 @@ def require_kept(log: TopicLog, after: TopicConfig, changes: Mapping[str, Any]) 
 
 
 def warn_of_settings(log: TopicLog, after: TopicConfig) -> None:
-    """Warn if new settings let the cleaner remove the history, or publish a history that is incomplete already."""
+    """Warn if new settings let the cleaner remove the history, or publish a history that is incomplete or undated."""
     had_table = is_enabled(log.config.text(HISTORY_TABLE))
     if had_table and not after.flag(KEEP):
         keep = command_hint(f'configure({{"{KEEP}": True}})', "topic configure", log.name, f"{KEEP}=true")
@@ -74,6 +78,26 @@ def warn_of_settings(log: TopicLog, after: TopicConfig) -> None:
         warn(
             "The log was compacted, truncated or erased, so the history table may lack earlier periods, and those that"
             " it has may start or end too late. The periods from now on will be complete.",
+            subject=log.name,
+        )
+    _warn_of_undated_files(log, after)
+
+
+def _warn_of_undated_files(log: TopicLog, after: TopicConfig) -> None:
+    """Warn if new settings turn on a history that lacks the dates of the files which the topic has loaded so far."""
+    if records_times(log.config) or not (after.flag(TIME) or is_enabled(after.text(HISTORY_TABLE))):
+        return
+    if (bounds := find_time_bounds(log)) and bounds.ordering:
+        return
+    files = {entry.name for entry in Appends(log).entries if entry.is_file and not entry.is_skipped}
+    if dated := sum(bool(split_date(name).days) for name in files):
+        repeat = choose_hint(
+            "call init() again with history=True and replace=True",
+            f"repeat the topic's {cli_hint('init')} with --history and --replace",
+        )
+        warn(
+            f"The topic has loaded {format_count(dated, 'dated file')} without a history, so those periods do not start"
+            f" at the files' dates. To rebuild the history from the source's files, {repeat}, and run the topic.",
             subject=log.name,
         )
 

@@ -4,6 +4,7 @@ import datetime
 import json
 import os
 import uuid
+from types import SimpleNamespace
 
 import pyarrow
 import pytest
@@ -13,6 +14,8 @@ from pyarrow import parquet
 from lakelog import Lake
 from lakelog.ingest.files.name_dates import read_dump_times
 from lakelog.model.records import as_datetime
+from lakelog.setup.history_setup import list_date_folders
+from lakelog.sources.sample import Sample
 from tests.latest.periods import format_bound, list_periods, read_both, to_ms
 from tests.printed import run_printed
 
@@ -185,6 +188,8 @@ def test_debezium_gives_its_commit_times(lake, here):
     ordering = {"compaction.strategy": "header", "compaction.strategy.header": "source.position"}
     topic = lake.create_topic("plans", key="id INT", value="plan STRING", config=TIMES | ordering)
     events = [("c", "a", 10, 1), ("u", "b", 20, 3), ("d", "b", 30, 5), ("u", "b", 20, 3), ("c", "c", 40, 9)]
+    # These updates change none of the topic's columns.
+    events += [("u", "a", 15, 2), ("u", "c", 50, 11)]
     (here / "events_2023-03-25.ndjson").write_text("".join(build_event(*event) for event in events))
     topic.append("events_2023-03-25.ndjson", decode="debezium", select=["*"])
     assert list_periods(topic) == {1: [("a", 1, 3), ("b", 3, 5), ("c", 9, None)]}
@@ -225,6 +230,84 @@ def test_an_adopted_table_starts_its_history(spark, lake, here):
     (row,) = read_both(lake.topic("plans"))
     assert (row["_valid_from"], row["_valid_to"]) == (as_datetime(lake.clock()), None)
     assert lake.topic("plans").config.text("publish.history.table") == "true"
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("order", ["none", "rev"])
+def test_earlier_dumps_date_the_rows_of_an_adopted_table(spark, cli, here, order):
+    write_deltalake(here / "old", pyarrow.table({"id": [1, 2, 3], "plan": ["b", "a", "a"], "rev": [2, 1, 1]}))
+    write_day(here, 1, "id,plan,rev", "1,a,1", "2,a,1", "3,a,1")
+    write_day(here, 3, "id,plan,rev", "1,b,2", "2,a,1", "3,a,1")
+    write_day(here, 5, "id,plan,rev", "1,b,2", "2,a,1")
+    run(cli, f"adopt plans ./old --from ./in --key-columns id --order-by {order} --sync --history --trial --yes")
+    run(cli, "run plans")
+    topic = Lake(spark, "./lake").topic("plans")
+
+    def list_lasting():
+        return {key: [item for item in found if item[1] != item[2]] for key, found in list_periods(topic).items()}
+
+    assert list_lasting() == {1: [("a", 1, 3), ("b", 3, None)], 2: [("a", 1, None)], 3: [("a", 1, 5)]}
+    # A row is appended again only once.
+    assert topic.loads()[0].records == 1
+    run(cli, "revert plans plans_2023-03-01.csv --yes")
+    topic.refresh()
+    assert list_lasting() == {1: [("b", 3, None)], 2: [("a", 3, None)], 3: [("a", 3, 5)]}
+    assert topic.verify().problems == []
+
+
+@pytest.mark.long
+def test_a_history_that_is_turned_on_later_says_how_to_date_earlier_files(spark, cli, here):
+    init = "init plans ./in --key-columns id --order-by none --sync"
+    write_day(here, 1, "id,plan", "1,a", "2,a")
+    write_day(here, 3, "id,plan", "1,b", "2,a")
+    run(cli, init)
+    run(cli, "run plans")
+    warned = run(cli, f"{init} --history")
+    assert "2 dated files without a history" in warned and "with --history and --replace" in warned
+    assert "dated files" not in run(cli, f"{init} --history --replace --yes")
+    run(cli, "run plans")
+    assert list_periods(Lake(spark, "./lake").topic("plans")) == {1: [("a", 1, 3), ("b", 3, None)], 2: [("a", 1, None)]}
+
+
+@pytest.mark.long
+def test_a_folder_dates_its_dump_and_starts_no_period(spark, cli, here):
+    for day, plan in {1: "a", 3: "b", 5: "b", 7: "c"}.items():
+        folder = here / "in" / f"dt=2023-03-{day:02}" / "region=eu"
+        folder.mkdir(parents=True)
+        (folder / "part-0.csv").write_text(f"id,plan\n1,{plan}\n2,a\n")
+        (folder.parent / "_SUCCESS").touch()
+    init = "init plans ./in --key-columns id --order-by none --sync --history --recursive"
+    assert "history.columns=*,-dt," in run(cli, init)
+    run(cli, "run plans")
+    periods = {1: [("a", 1, 3), ("b", 3, 7), ("c", 7, None)], 2: [("a", 1, None)]}
+    assert list_periods(Lake(spark, "./lake").topic("plans")) == periods
+
+
+@pytest.mark.long
+def test_a_revert_reads_the_dates_of_later_dumps_from_their_folders(spark, cli, here):
+    for day, plan in {1: "a", 3: "b", 5: "b", 7: "c"}.items():
+        folder = here / "in" / f"export_2023-03-{day:02}"
+        folder.mkdir()
+        (folder / "plans.csv").write_text(f"id,plan\n1,{plan}\n")
+    run(cli, "init plans ./in --key-columns id --order-by none --sync --history --recursive")
+    run(cli, "run plans")
+    run(cli, "revert plans in/export_2023-03-03/plans.csv --yes")
+    assert list_periods(Lake(spark, "./lake").topic("plans")) == {1: [("a", 1, 5), ("b", 5, 7), ("c", 7, None)]}
+
+
+@pytest.mark.parametrize(
+    ("path", "columns"),
+    [
+        ("region=eu/dt=20230301/part-0.csv", ["dt"]),
+        ("year=2023/month=03/day=01/region=eu/plans.csv", ["year", "month", "day"]),
+        ("export_2023-03-01/dt=2020-01-01/plans.csv", []),
+        ("region=eu/plans_2023-03-01.csv", []),
+        ("plans_2023-03-01.csv", []),
+    ],
+)
+def test_only_the_folders_with_a_dumps_date_are_untracked(path, columns):
+    schema = SimpleNamespace(names=["id", "region", "dt", "year", "month", "day"])
+    assert list_date_folders(Sample(schema, rows=[], inputs={path: None})) == columns
 
 
 def test_the_order_of_dumps_settles_their_dates():
