@@ -26,6 +26,8 @@ from lakelog.storage.statement import plan_once, small_statement
 if TYPE_CHECKING:
     from pyspark.sql import Column, DataFrame
 
+KEY_HASH = "key_hash"
+
 
 @dataclass(frozen=True)
 class RankedRange:
@@ -121,7 +123,8 @@ def rank_range(log: TopicLog, start: Mapping[int, int], ends: Mapping[int, int],
         with small_statement(log.spark, size), plan_once(log.spark):
             return RankedRange(log.types, frames.checkpoint_lazily(add_ranks(log, rows.coalesce(1))), size)
     if log.rule.versioned:
-        return RankedRange(log.types, frames.checkpoint_lazily(add_ranks(log, rows), ordered=False), size)
+        ranked = add_ranks(log, rows.withColumn(KEY_HASH, F.xxhash64("key")), KEY_HASH).drop(KEY_HASH)
+        return RankedRange(log.types, frames.checkpoint_lazily(ranked, ordered=False), size)
     records = frames.checkpoint_lazily(rows, ordered=False)
     last = (
         records.filter("key IS NOT NULL")
@@ -150,11 +153,16 @@ def build_bucket(log: TopicLog) -> Column:
     return (F.lit(0) if buckets == 1 else F.pmod(F.xxhash64("key"), F.lit(buckets))).cast("int")
 
 
-def add_ranks(log: TopicLog, rows: DataFrame) -> DataFrame:
-    """Add each row's ``rank``, its key's ``best`` rank and, for versioned rules, the best rank ``before`` it."""
+def add_ranks(log: TopicLog, rows: DataFrame, *sort_prefix: str) -> DataFrame:
+    """Add each row's ``rank``, its key's ``best`` rank and, for versioned rules, the best rank ``before`` it.
+
+    Args:
+        sort_prefix: A column that depends only on the key, such as its hash. Spark sorts by a binary prefix of a
+            window's first column, and compares whole rows wherever that is equal, as the partition mostly is.
+    """
     from pyspark.sql import Window
 
-    by_key = Window.partitionBy("partition", "key")
+    by_key = Window.partitionBy(*sort_prefix, "partition", "key")
     ordered = by_key.orderBy("offset")
     barrier = None
     if log.rule.barriers:
