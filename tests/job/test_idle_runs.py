@@ -64,11 +64,11 @@ def test_idle_process_never_imports_spark(tmp_path):
 @pytest.mark.parametrize(
     ("name", "megabytes", "expected"),
     [
-        ("a.parquet", 25, True),
-        ("a.parquet", 40, False),
+        ("a.parquet", 49, True),
+        ("a.parquet", 70, False),
         ("a.CSV", 72, True),
         ("a.csv", 90, False),
-        ("a.csv.gz", 40, False),
+        ("a.csv.gz", 70, False),
     ],
 )
 def test_java_is_tuned_for_a_brief_run_up_to_about_a_million_rows(tmp_path, name, megabytes, expected):

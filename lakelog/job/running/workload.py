@@ -15,9 +15,7 @@ from lakelog.model.limits import BRIEF_MAX_BYTES
 from lakelog.sources.protocol import Source
 from lakelog.storage.deltars.table import Table
 
-# The work for a byte of input, relative to a byte of a latest table. A new record is written twice.
-NEW_INPUT_WEIGHT = 2
-# Uncompressed text takes about three times as many bytes per record as Parquet.
+# The work for a byte of input, relative to a byte of Parquet. Uncompressed text takes more bytes for each record.
 TEXT_WEIGHT = 0.75
 # A JDBC source's size is unknown before it is read, so this applies to the bytes of its latest table.
 JDBC_WEIGHT = 8
@@ -38,11 +36,11 @@ def is_little_work(lake: BaseLake, settings: Settings, sources: Mapping[str, Seq
         # The topic's own run reports an error.
         with contextlib.suppress(LakelogError):
             topic = lake.topic(name)
-            total += Table(topic.silver).size() + NEW_INPUT_WEIGHT * _count_unmerged_bytes(topic)
+            total += Table(topic.silver).size() + _count_unmerged_bytes(topic)
             for backlog in (source.find_backlog(topic) for source in listed):
                 if backlog is None or (backlog.items and backlog.size_bytes is None):
                     return False
-                total += (TEXT_WEIGHT if backlog.is_text else NEW_INPUT_WEIGHT) * (backlog.size_bytes or 0)
+                total += (TEXT_WEIGHT if backlog.is_text else 1) * (backlog.size_bytes or 0)
         if total > BRIEF_MAX_BYTES:
             return False
     return total <= BRIEF_MAX_BYTES
