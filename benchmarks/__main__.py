@@ -10,6 +10,7 @@ from pathlib import Path
 from benchmarks import (
     autocdc,
     autocdc_history,
+    autocdc_sides,
     backlog,
     continuous,
     erasure,
@@ -91,6 +92,12 @@ def main() -> None:
     peer.add_argument("--large", action="store_true", help="500,000 changes into 10 million keys, with an 8 GB heap")
     peer.add_argument("--deletion-vectors", action="store_true", help="in the table that readers query, on every side")
     peer.add_argument("--sides", help=f"of {', '.join(autocdc.SIDES)} (default: all)")
+    peer.add_argument(
+        "--cached-classes",
+        type=int,
+        default=autocdc_sides.CACHED_CLASSES,
+        help="generated classes that Spark keeps (default %(default)s; Spark's own is 100)",
+    )
     periods = parser.add_argument_group(
         "history (not part of all; needs Spark 4.3; also takes --rows, --changes, --deletion-vectors and --sides)",
         f"Its sides are {', '.join(autocdc_history.SIDES)}.",
@@ -158,6 +165,7 @@ def main() -> None:
         continuous.main(continuous.Plan(options.rows, options.seconds, options.cycles, measures, options.work))
     if options.what == "autocdc":
         case = autocdc.LARGE if options.large else autocdc.Case(options.rows, options.changes)
+        case = case._replace(settings={**case.settings, autocdc_sides.CLASS_CACHE: str(options.cached_classes)})
         with ProcessPoolExecutor(1, multiprocessing.get_context("spawn")) as pool:
             sides = options.sides.split(",") if options.sides else list(autocdc.SIDES)
             pool.submit(autocdc.main, case, sides, options.repeats or 5, has_vectors=options.deletion_vectors).result()

@@ -17,7 +17,17 @@ from typing import NamedTuple
 import pyarrow as pa
 
 from benchmarks.autocdc_files import generate_files, write_next_file
-from benchmarks.autocdc_sides import UNPUBLISHED, AutoCdc, Bare, Lakelog, Script, Side, count_differences, start_session
+from benchmarks.autocdc_sides import (
+    UNPUBLISHED,
+    AutoCdc,
+    AutoCdcWithFeed,
+    Bare,
+    Lakelog,
+    Script,
+    Side,
+    count_differences,
+    start_session,
+)
 from benchmarks.measure import measure_block
 from benchmarks.table import Line, show
 from lakelog.storage.operation_conf import SHUFFLE_PARTITIONS
@@ -26,6 +36,7 @@ NATIVE_PACKAGES = ("deltalake", "duckdb", "obstore", "xxhash")
 PEER = "autocdc"
 SIDES: dict[str, Callable[..., Side]] = {
     PEER: AutoCdc,
+    "feed": AutoCdcWithFeed,
     "bare": Bare,
     "lakelog": Lakelog,
     "unpublished": partial(Lakelog, settings=UNPUBLISHED),

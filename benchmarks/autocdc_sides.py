@@ -23,6 +23,9 @@ HISTORY_SERIES = (4, 3)
 COLUMNS = ("id", "note", "amount", "version")
 IS_DELETE = "op = 'D'"
 UNPUBLISHED = {"publish.table": False}
+CLASS_CACHE = "spark.sql.codegen.cache.maxEntries"
+# As the platforms guide advises. Every side generates more classes in a run than Spark's default of 100.
+CACHED_CLASSES = 1000
 
 
 def start_session(folder: Path, more: Mapping[str, str] | None = None, *, series: tuple[int, int] = SPARK_SERIES):
@@ -41,6 +44,7 @@ def start_session(folder: Path, more: Mapping[str, str] | None = None, *, series
             "spark.ui.showConsoleProgress": "false",
             "spark.sql.warehouse.dir": str(folder / "warehouse"),
             "spark.sql.parquet.compression.codec": "zstd",
+            CLASS_CACHE: str(CACHED_CLASSES),
             SNAPSHOT_PARTITIONS: "1",
             SHUFFLE_PARTITIONS: "2",
             **(more or {}),
@@ -154,6 +158,15 @@ class AutoCdc(Side):
         self.create_table(target)
         identify = self.spark._jsparkSession.sessionState().sqlParser().parseTableIdentifier
         return [identify(name), identify(self.table)]
+
+
+class AutoCdcWithFeed(AutoCdc):
+    """AUTO CDC into a table that writes a change data feed, as lakelog's published table does."""
+
+    def create_table(self, rows) -> None:
+        """Create ``table``, and enable its feed."""
+        super().create_table(rows)
+        self.spark.sql(f"ALTER TABLE {self.table} SET TBLPROPERTIES ('delta.enableChangeDataFeed' = 'true')")
 
 
 class Lakelog(Side):
