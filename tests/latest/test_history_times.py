@@ -224,6 +224,25 @@ def test_a_delta_table_gives_its_commit_times(spark, lake, here):
 
 
 @pytest.mark.long
+def test_each_overwrite_of_a_table_without_a_feed_has_its_periods(lake, here):
+    path = here / "source"
+
+    def overwrite(version, day, plans):
+        write_deltalake(path, pyarrow.table({"id": list(plans), "plan": list(plans.values())}), mode="overwrite")
+        os.utime(path / "_delta_log" / f"{version:020}.json", ns=(to_ms(day) * 10**6,) * 2)
+
+    overwrite(0, 1, {1: "a", 2: "a", 3: "a"})
+    options = {"removed_rows": "delete", "reload_without_feed": True}
+    config = lake.init("plans", path, key_columns="id", order_by="none", history=True, **options)
+    lake.run(config)
+    overwrite(1, 3, {1: "b", 3: "a"})
+    overwrite(2, 5, {1: "c", 2: "a", 3: "a"})
+    lake.run(config)
+    periods = {1: [("a", 1, 3), ("b", 3, 5), ("c", 5, None)], 2: [("a", 1, 3), ("a", 5, None)], 3: [("a", 1, None)]}
+    assert list_periods(lake.topic("plans")) == periods
+
+
+@pytest.mark.long
 def test_an_adopted_table_starts_its_history(spark, lake, here):
     write_deltalake(here / "old", pyarrow.table({"id": [1], "plan": ["a"]}))
     lake.adopt("plans", here / "old", key_columns="id", history=True)

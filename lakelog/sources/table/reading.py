@@ -71,6 +71,7 @@ class VersionReader:
             facts=facts,
             warned=warned,
             restore=restore,
+            keeps_history=self.topic.log.config.flag("history.keep"),
         )
         with contextlib.ExitStack() as settings:
             try:

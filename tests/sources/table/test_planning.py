@@ -124,6 +124,14 @@ def test_only_a_reload_of_current_rows_covers_later_versions(removed_rows, last)
     assert table.load(removed_rows, version=1, reload_without_feed=True).plan.versions == [last]
 
 
+@pytest.mark.parametrize(("version", "last"), [(1, 2), (3, 3), (4, 5), (6, 7)])
+def test_a_reload_for_a_history_ends_before_the_next_rewrite(version, last):
+    table = Table(A1, has_feed=False).overwrite(A2).append(B1).overwrite(B2)
+    table.delete(B2).append(C1).delete(C1).overwrite(A1).overwrite(A2)
+    loaded = table.load("delete", version=version, reload_without_feed=True, keeps_history=True)
+    assert loaded.plan.versions == [last]
+
+
 def test_a_key_with_an_older_row_stays_and_warns():
     loaded = Table(A1, A2).delete(A2).load("delete")
     assert loaded.deleted == []

@@ -28,6 +28,7 @@ class VersionPlanner:
         facts: The answers about the first of the ``versions``.
         warned: What the source has warned of so far. See `guesses`.
         restore: The description of the version, if it is a RESTORE.
+        keeps_history: Whether the topic also needs the states between its runs.
     """
 
     topic: str
@@ -38,6 +39,7 @@ class VersionPlanner:
     facts: Facts
     warned: Collection[str] = ()
     restore: Restore | None = None
+    keeps_history: bool = False
 
     def plan(self) -> Plan:
         """Return the plan.
@@ -141,17 +143,24 @@ class VersionPlanner:
         if not (self.source.reload_without_feed or is_batch):
             raise self._build_rewritten_error(version)
         # The newest version of a table of events may lack events that were appended and trimmed in between.
-        last = version if self._has_events else self._find_last_unreverted(version)
+        last = version if self._has_events else self._find_reload_end(version)
         return Span(Method.RELOAD, version - 1, last, drops_erased=True)
 
-    def _find_last_unreverted(self, version: int) -> int:
-        """Return the newest pending version in which no skipped version after ``version`` is still in effect."""
+    def _find_reload_end(self, version: int) -> int:
+        """Return the newest pending version in which no skipped version after ``version`` is still in effect.
+
+        For a history, stop before the next rewrite, which would hide this one's rows. A removal is no place to stop,
+        because a job that deletes rows and then writes them again has not ended their periods.
+        """
         last = version
         has_reverted_rows = False
         for number in (number for number in self.position.versions if number > version):
             commit = self.position.commits[number]
+            is_complete = not has_reverted_rows and self.position.commits[last].kind is not Kind.REMOVAL
             if number in self.position.skipped:
                 has_reverted_rows = True
+            elif self.keeps_history and is_complete and number in self.position.rewrites:
+                break
             elif commit.is_overwrite and not commit.get_parameter("predicate"):
                 has_reverted_rows = False
             if not has_reverted_rows:
