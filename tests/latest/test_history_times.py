@@ -228,7 +228,12 @@ def test_each_overwrite_of_a_table_without_a_feed_has_its_periods(lake, here):
     path = here / "source"
 
     def overwrite(version, day, plans):
-        write_deltalake(path, pyarrow.table({"id": list(plans), "plan": list(plans.values())}), mode="overwrite")
+        rows = pyarrow.table({"id": list(plans), "plan": list(plans.values())})
+        # Delta refuses to read a version that was replaced longer ago than this.
+        retention = dict.fromkeys(
+            ["delta.deletedFileRetentionDuration", "delta.logRetentionDuration"], "interval 50000 days"
+        )
+        write_deltalake(path, rows, mode="overwrite", configuration=retention if version == 0 else None)
         os.utime(path / "_delta_log" / f"{version:020}.json", ns=(to_ms(day) * 10**6,) * 2)
 
     overwrite(0, 1, {1: "a", 2: "a", 3: "a"})

@@ -152,7 +152,7 @@ def test_each_plan_recomputes_only_the_touched_keys(lake, monkeypatch):
     with merge_plans.trace_plans() as plain:
         publish_changes(plans, (1, 2, "pro"))
     assert Plan.NARROW_BY_LITERAL in trace.plans
-    assert Plan.NARROW_BY_BITMAPS in large.plans
+    assert Plan.NARROW_BY_JOIN in large.plans
     assert Plan.NARROW_BY_JOIN in plain.plans and set(plain.plans) <= merge_plans.PLAIN_PLANS
     assert [period[1:] for period in list_periods(plans)] == [
         ("free", 1, 2),
