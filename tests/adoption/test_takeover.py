@@ -280,7 +280,10 @@ def test_kafka_tombstones_supply_no_version_and_count_in_any_partition(lake, spa
         " (0, 5, 1, 3), (1, 0, 1, NULL), (0, 6, 2, 9), (0, 7, 2, NULL), (0, 8, 2, 1)"
         " AS t(source_partition, place, key, version)"
     )
-    rows = spark.sql("SELECT 1 AS key, struct(3 AS rev) AS value, 3 AS version, false AS tombstone")
+    rows = spark.sql(
+        "SELECT 1 AS key, struct(3 AS rev) AS value, 3 AS version, false AS tombstone,"
+        " CAST(NULL AS ARRAY<STRUCT<key: STRING, value: BINARY>>) AS headers"
+    )
     evidence = applied_events.collect_evidence(log, events, rows)
     assert {partition: found.first_change for partition, found in evidence.items()} == {0: 8, 1: 0}
     baseline = applied_events.build_baseline(log, events, rows)
