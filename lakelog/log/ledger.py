@@ -20,7 +20,7 @@ from typing import Any, NamedTuple
 from lakelog.ingest.identity import InputIdentity
 from lakelog.log.source_positions import SourcePosition, find_superseded, parse_position
 from lakelog.log.stored_rows import LEDGER_ROW_TYPE, LedgerRow, build_entry_key, select_entries
-from lakelog.log.tokens import TOKEN_PARTITION, TOKEN_SEGMENTS, Token, encode_result, read_token_rows
+from lakelog.log.tokens import IS_UNUSED, TOKEN_PARTITION, TOKEN_SEGMENTS, Token, encode_result, read_token_rows
 from lakelog.model.hazards import Hazard
 from lakelog.model.names import format_sql_list
 from lakelog.model.topic_log import TopicLog
@@ -179,12 +179,12 @@ class SourceToken(Token):
         }
 
     def guard(self, rows: str, log: TopicLog, now: int) -> str:
-        """Build the SQL condition that the log view ``rows`` contains none of the entries."""
+        """Build the SQL assertion that the log view ``rows`` contains none of the entries."""
         row_offsets = self.row_offsets
         return (
-            f"(SELECT count(*) FROM {rows} WHERE partition = {TOKEN_PARTITION} AND segment = {self.segment}"  # noqa: S608
+            f"(SELECT {IS_UNUSED} FROM {rows} WHERE partition = {TOKEN_PARTITION} AND segment = {self.segment}"  # noqa: S608
             f" AND offset IN ({', '.join(map(str, row_offsets.values()))})"
-            f" AND get_json_object(control, '$.digest') IN ({', '.join(repr(digest) for digest in row_offsets)})) = 0"
+            f" AND get_json_object(control, '$.digest') IN ({', '.join(repr(digest) for digest in row_offsets)}))"
         )
 
     def rows(
