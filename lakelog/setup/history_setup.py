@@ -19,6 +19,8 @@ from lakelog.sources.sample import Sample
 
 # The names under which an export states when it was taken, such as exported_at or snapshot_date.
 EXPORT_TIME = re.compile(r"(?:^|[\W_])(?:load|extract|export|dump|snapshot|ingest|etl|as_?of)", re.IGNORECASE)
+# The names of a date folder that say nothing about the rows in it, unlike due_date.
+PLAIN_DATES = ("dt", "ds", "date", "day", "month", "year")
 
 
 def needs_tracked_columns(settings: Mapping[str, Any]) -> bool:
@@ -26,6 +28,14 @@ def needs_tracked_columns(settings: Mapping[str, Any]) -> bool:
     switches = (history_settings.KEEP, history_settings.TIME, HISTORY_TABLE)
     is_kept = any(format_setting(settings.get(name, "")).strip().lower() not in ("", "false") for name in switches)
     return is_kept and HISTORY_COLUMNS not in settings
+
+
+def list_delivery_times(sample: Sample, *, is_dump: bool) -> list[str]:
+    """List the columns that say when a file was delivered, and so differ for a row that is delivered again."""
+    folders = list_date_folders(sample)
+    if is_dump:
+        return [*list_export_times(sample), *folders]
+    return [name for name in folders if fold_name(name) in PLAIN_DATES or EXPORT_TIME.search(name)]
 
 
 def list_export_times(sample: Sample) -> list[str]:
@@ -40,7 +50,7 @@ def list_export_times(sample: Sample) -> list[str]:
 
 
 def list_date_folders(sample: Sample) -> list[str]:
-    """List the columns that come from the folders with a dump's date, such as ``dt=2026-05-06`` or ``month=05``."""
+    """List the columns that come from the folders with a file's date, such as ``dt=2026-05-06`` or ``month=05``."""
     names: set[str] = set()
     for path in sample.inputs:
         folders = posixpath.dirname(path)

@@ -231,8 +231,8 @@ def _untrack_clocks(
 ) -> dict[str, str]:
     """Return the setting that keeps a column from the clock from starting a period with every load."""
     names = request.source.mapping.trace_volatile(unmapped.find_volatile() if isinstance(unmapped, Sample) else ())
-    if request.choices.sync and isinstance(sample, Sample):
-        names += [*history_setup.list_export_times(sample), *history_setup.list_date_folders(sample)]
+    if isinstance(sample, Sample):
+        names += history_setup.list_delivery_times(sample, is_dump=bool(request.choices.sync))
     stored = None if request.adopted is None else request.adopted.topic_columns.names
     settings = history_setup.leave_untracked(names, init.split_names(request.choices.key_columns), stored)
     for name, value in settings.items():

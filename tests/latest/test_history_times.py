@@ -10,11 +10,13 @@ import pyarrow
 import pytest
 from deltalake import write_deltalake
 from pyarrow import parquet
+from pyspark.sql.types import DateType
 
 from lakelog import Lake
 from lakelog.ingest.files.name_dates import read_dump_times
 from lakelog.model.records import as_datetime
-from lakelog.setup.history_setup import list_date_folders
+from lakelog.model.widening import build_struct
+from lakelog.setup.history_setup import list_date_folders, list_delivery_times
 from lakelog.sources.sample import Sample
 from tests.latest.periods import format_bound, list_periods, read_both, to_ms
 from tests.printed import run_printed
@@ -250,7 +252,8 @@ def test_each_overwrite_of_a_table_without_a_feed_has_its_periods(lake, here):
 @pytest.mark.long
 def test_an_adopted_table_starts_its_history(spark, lake, here):
     write_deltalake(here / "old", pyarrow.table({"id": [1], "plan": ["a"]}))
-    lake.adopt("plans", here / "old", key_columns="id", history=True)
+    assert "leave no periods" not in str(lake.adopt("plans", here / "old", key_columns="id", dry_run=True).notes)
+    assert "leave no periods" in str(lake.adopt("plans", here / "old", key_columns="id", history=True).notes)
     (row,) = read_both(lake.topic("plans"))
     assert (row["_valid_from"], row["_valid_to"]) == (as_datetime(lake.clock()), None)
     assert lake.topic("plans").config.text("publish.history.table") == "true"
@@ -308,6 +311,31 @@ def test_a_folder_dates_its_dump_and_starts_no_period(spark, cli, here):
 
 
 @pytest.mark.long
+@pytest.mark.parametrize("order", ["none", "rev"])
+def test_a_change_that_is_delivered_again_in_a_later_folder_starts_no_period(spark, cli, here, order):
+    for day, row in {1: "a,1", 3: "a,1", 5: "b,2"}.items():
+        folder = here / "in" / f"dt=2023-03-{day:02}"
+        folder.mkdir()
+        (folder / "part-0.csv").write_text(f"id,plan,rev\n1,{row}\n")
+    init = f"init plans ./in --key-columns id --order-by {order} --history --recursive"
+    assert "history.columns=*,-dt," in run(cli, init)
+    run(cli, "run plans")
+    assert list_periods(Lake(spark, "./lake").topic("plans")) == {1: [("a", 1, 5), ("b", 5, None)]}
+
+
+@pytest.mark.long
+def test_a_direct_sync_says_that_a_folder_does_not_date_it(spark, cli, here):
+    write_day(here, 1, "id,plan", "1,a")
+    run(cli, "init plans ./in --key-columns id --order-by none --sync --history")
+    folder = here / "export_2023-03-03"
+    folder.mkdir()
+    (folder / "plans_2023-03-03.csv").write_text("id,plan\n1,b\n")
+    (folder / "plans.csv").write_text("id,plan\n1,c\n")
+    assert "by its load" not in run(cli, "sync plans export_2023-03-03/plans_2023-03-03.csv")
+    assert "by its load, and not by the folder export_2023-03-03" in run(cli, "sync plans export_2023-03-03/plans.csv")
+
+
+@pytest.mark.long
 def test_a_revert_reads_the_dates_of_later_dumps_from_their_folders(spark, cli, here):
     for day, plan in {1: "a", 3: "b", 5: "b", 7: "c"}.items():
         folder = here / "in" / f"export_2023-03-{day:02}"
@@ -329,9 +357,16 @@ def test_a_revert_reads_the_dates_of_later_dumps_from_their_folders(spark, cli, 
         ("plans_2023-03-01.csv", []),
     ],
 )
-def test_only_the_folders_with_a_dumps_date_are_untracked(path, columns):
+def test_only_the_folders_with_a_files_date_are_untracked(path, columns):
     schema = SimpleNamespace(names=["id", "region", "dt", "year", "month", "day"])
     assert list_date_folders(Sample(schema, rows=[], inputs={path: None})) == columns
+
+
+@pytest.mark.parametrize(("name", "is_of_delivery"), [("dt", True), ("load_date", True), ("due_date", False)])
+def test_outside_a_dump_a_date_folder_may_describe_its_rows(name, is_of_delivery):
+    sample = Sample(build_struct({name: DateType()}), rows=[], inputs={f"{name}=2023-03-01/a.csv": None})
+    assert list_delivery_times(sample, is_dump=True) == [name]
+    assert list_delivery_times(sample, is_dump=False) == ([name] if is_of_delivery else [])
 
 
 def test_the_order_of_dumps_settles_their_dates():

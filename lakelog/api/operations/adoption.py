@@ -23,7 +23,7 @@ from lakelog.errors import NOTHING_WRITTEN, InvalidConfig, InvalidRequest, Refus
 from lakelog.log.loads import Appends
 from lakelog.metadata.adoption import Takeover
 from lakelog.model import config as settings
-from lakelog.model import soft_deletes, topic_defaults
+from lakelog.model import history_settings, soft_deletes, topic_defaults
 from lakelog.model.arguments import validate_settings
 from lakelog.model.column_settings import validate_column_settings, validate_flag, validate_history
 from lakelog.model.config import TopicConfig
@@ -40,6 +40,11 @@ from lakelog.publishing.comparison.applied import ADOPTION_LOAD_PREFIX
 from lakelog.publishing.conversion import to_topic_name
 from lakelog.publishing.target import SETTING
 from lakelog.storage import frames
+
+HISTORY_START = (
+    "The history starts with the table's current rows, so the events that the old job has applied leave no periods. To"
+    " get those, load the events into a new topic that keeps its history."
+)
 
 
 def adopt(
@@ -90,6 +95,9 @@ def adopt(
     assert destination is not None
     types, rule = _validate_topic(context, existing, stored)
     topic = _open_resumable(context, name, destination, types, rule)
+    notes = [*adoption.list_notes(existing), *_note_new_flag(existing, flag)]
+    if effective.flag(history_settings.KEEP):
+        notes.append(HISTORY_START)
     result = Adopted(
         name,
         str(ref),
@@ -101,7 +109,7 @@ def adopt(
         existing.computed,
         resumed=topic is not None,
         dry_run=dry_run,
-        notes=[*adoption.list_notes(existing), *_note_new_flag(existing, flag)],
+        notes=notes,
     )
     if dry_run:
         return result

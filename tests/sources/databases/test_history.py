@@ -18,7 +18,8 @@ def read_clock():
 @pytest.mark.parametrize("slot", ["--slot lakelog", ""])
 def test_periods_have_times(spark, postgres, cli, here, slot):
     postgres.execute("CREATE TABLE plans (id int PRIMARY KEY, plan text); INSERT INTO plans VALUES (1, 'a'), (2, 'a')")
-    run(cli, f"replicate {postgres.url} --user cdc --name shop {slot} --history")
+    result = run(cli, f"replicate {postgres.url} --user cdc --name shop {slot} --history")
+    assert ("first value gets no period" in result.err) == (not slot)
     before = read_clock()
     postgres.execute("UPDATE plans SET plan = 'b' WHERE id = 1")
     between = read_clock()

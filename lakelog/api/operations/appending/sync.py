@@ -5,8 +5,9 @@ from __future__ import annotations
 import contextlib
 import datetime
 import os
+import posixpath
 import uuid
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 from dataclasses import asdict, dataclass, replace
 from typing import TYPE_CHECKING, Any
 
@@ -17,7 +18,7 @@ from lakelog.api.operations.appending.parsing import parse_input
 from lakelog.checks import redelivery
 from lakelog.checks.sync import OUTCOMES, Difference, compare_dump
 from lakelog.errors import NOTHING_WRITTEN, InvalidRequest, Refused
-from lakelog.ingest.files.name_dates import read_dump_time
+from lakelog.ingest.files.name_dates import read_dump_time, split_date
 from lakelog.ingest.identity import expand_glob, normalize_path
 from lakelog.ingest.inputs.mapping import translate_mapping_errors
 from lakelog.ingest.inputs.opening import FileOptions, detect_format, list_paths
@@ -29,6 +30,7 @@ from lakelog.log.ledger import SourceToken
 from lakelog.log.loads import Appends
 from lakelog.log.tokens import SyncToken, Token
 from lakelog.metadata.tail import LogEnd
+from lakelog.model.derived import records_times
 from lakelog.model.equality import build_comparable_sql
 from lakelog.model.hints import cli_hint, configure_hint
 from lakelog.model.input_settings import ALLOWED_HAZARDS, EMPTY_DUMP
@@ -55,6 +57,10 @@ LATE_ROWS = "Rows were skipped because the table has a later version of their ke
 DROPPED_ROWS = (
     "The transform dropped {} of the dump, and the keys that its result lacks were deleted. If a row without a match in"
     " a lookup table should stay, use a left join."
+)
+FOLDER_DATE = (
+    "The history dates this dump by its load, and not by the folder {}, whose date may have another meaning. To use a"
+    " date, put it in the file's name."
 )
 
 
@@ -95,6 +101,9 @@ def sync_dump(
     token = SyncToken(token) if isinstance(token, str) else token
     paths = tuple(normalize_path(path) for named in list_paths(source) for path in expand_glob(named))
     comparer.dump_time = read_dump_time(paths, token.day if isinstance(token, SourceToken) else None)
+    if records_times(context.config) and comparer.dump_time is None and not isinstance(token, SourceToken):
+        folders = {posixpath.basename(posixpath.dirname(path)) for path in paths}
+        comparer.unused_dates = [folder for folder in sorted(folders) if split_date(folder).date]
 
     def rewrite(log: TopicLog, dump: Request, end: LogEnd, now: int) -> Request:
         request = comparer(log, dump, end, now)
@@ -239,6 +248,7 @@ class _DumpComparer:
     describe_risk: DescribeRisk | None = None
     end: LogEnd | None = None
     dump_time: datetime.datetime | None = None
+    unused_dates: Sequence[str] = ()
 
     @property
     def counts(self) -> dict[str, int]:
@@ -258,6 +268,7 @@ class _DumpComparer:
         request = self.difference.request
         skipped = {LATE_ROWS: self.counts["late"], erased_keys.LEFT_OUT: self.counts["erased"]}
         warnings = {**request.warnings, **{text: count for text, count in skipped.items() if count}}
+        warnings |= {FOLDER_DATE.format(folder): 0 for folder in self.unused_dates}
         if dump.dropped_rows and self.counts["deleted"]:
             warnings[DROPPED_ROWS.format(format_count(dump.dropped_rows, "row"))] = self.counts["deleted"]
         if not self.confirm and (risk := (self.describe_risk or _describe_risk)(log, self.difference)):
