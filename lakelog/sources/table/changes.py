@@ -13,7 +13,7 @@ from lakelog.ingest.inputs.tabular import EXTRA
 from lakelog.latest.erasure import erased_keys
 from lakelog.model.equality import build_comparable_sql
 from lakelog.model.mapping import RowMapping
-from lakelog.model.records import Types
+from lakelog.model.records import Types, build_not_null_sql
 from lakelog.model.spark_functions import F
 from lakelog.model.warning import warn
 from lakelog.sources.table.versions import align_columns
@@ -48,7 +48,9 @@ def find_tombstones(changes: Changes, table: DataFrame, types: Types, mapping: R
     added = changes.added
     flag = "_tombstone" if has_flat_columns(added, types, mapped=mapping.transforms) else "tombstone"
     removed = align_columns(changes.removed, added).withColumn(flag, F.lit(True))
-    candidates = _pair_with_keys(removed, types, mapping).join(_pair_with_keys(added, types, mapping), KEY, "left_anti")
+    # A row without a key has never been in the topic, and its tombstone would be invalid.
+    keyed = _pair_with_keys(removed, types, mapping).filter(build_not_null_sql(f"{KEY}.key", types.key))
+    candidates = keyed.join(_pair_with_keys(added, types, mapping), KEY, "left_anti")
     with translate_mapping_errors(mapping):
         if candidates.isEmpty():
             return None

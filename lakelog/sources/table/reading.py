@@ -9,6 +9,7 @@ from dataclasses import dataclass
 from typing import TYPE_CHECKING, Any, NamedTuple
 
 from lakelog.errors import LakelogError, NotFound, Refused
+from lakelog.model import history_settings
 from lakelog.sources.table import input_keys
 from lakelog.sources.table.appends import VERSION, list_file_names, read_appends
 from lakelog.sources.table.changes import build_records, drop_erased, select_new_rows
@@ -71,7 +72,7 @@ class VersionReader:
             facts=facts,
             warned=warned,
             restore=restore,
-            keeps_history=self.topic.log.config.flag("history.keep"),
+            keeps_history=self.topic.log.config.flag(history_settings.TIME),
         )
         with contextlib.ExitStack() as settings:
             try:
