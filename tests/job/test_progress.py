@@ -96,9 +96,9 @@ def test_long_load_prints_bytes_and_rows_without_terminal(
     lake: Lake, tmp_path: Path, monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str], program: str
 ) -> None:
     lake.create_topic("orders", key="BIGINT", value="BIGINT")
-    # The first file's task ends long before the second's.
+    # The first file's task must end long before the second's, even on a warm JVM.
     (tmp_path / "in").mkdir()
-    for name, count in (("a", 1000), ("b", 300_000)):
+    for name, count in (("a", 1000), ("b", 2_000_000)):
         numbers = pyarrow.array(range(count))
         pyarrow.parquet.write_table(pyarrow.table({"key": numbers, "value": numbers}), tmp_path / f"in/{name}.parquet")
     toml = tmp_path / "lakelog.toml"
