@@ -72,6 +72,7 @@ class VersionReader:
             facts=facts,
             warned=warned,
             restore=restore,
+            # Topics of earlier releases can have history.keep, and rely on a reload to skip a corrected overwrite.
             keeps_history=self.topic.log.config.flag(history_settings.TIME),
         )
         with contextlib.ExitStack() as settings:
