@@ -20,7 +20,7 @@ from typing import Any, NamedTuple
 from lakelog.ingest.identity import InputIdentity
 from lakelog.log.source_positions import SourcePosition, find_superseded, parse_position
 from lakelog.log.stored_rows import LEDGER_ROW_TYPE, LedgerRow, build_entry_key, select_entries
-from lakelog.log.tokens import IS_UNUSED, TOKEN_PARTITION, TOKEN_SEGMENTS, Token, encode_result, read_token_rows
+from lakelog.log.tokens import TOKEN_PARTITION, TOKEN_SEGMENTS, Token, encode_result, match_digests, read_token_rows
 from lakelog.model.hazards import Hazard
 from lakelog.model.names import format_sql_list
 from lakelog.model.topic_log import TopicLog
@@ -178,14 +178,10 @@ class SourceToken(Token):
             for digest in (_hash_entry_name(self.source, entry.key) for entry in self.entries)
         }
 
-    def guard(self, rows: str, log: TopicLog, now: int) -> str:
-        """Build the SQL assertion that the log view ``rows`` contains none of the entries."""
+    def _match_uses(self, log: TopicLog, now: int) -> str:
+        """Match the rows of any of the entries."""
         row_offsets = self.row_offsets
-        return (
-            f"(SELECT {IS_UNUSED} FROM {rows} WHERE partition = {TOKEN_PARTITION} AND segment = {self.segment}"  # noqa: S608
-            f" AND offset IN ({', '.join(map(str, row_offsets.values()))})"
-            f" AND get_json_object(control, '$.digest') IN ({', '.join(repr(digest) for digest in row_offsets)}))"
-        )
+        return match_digests(row_offsets.keys(), row_offsets.values())
 
     def rows(
         self, batch: str, epoch: int, offsets: Mapping[int, tuple[int, int]], records: int, ends: Mapping[int, int]

@@ -60,12 +60,17 @@ class Token:
         return self.hash % TOKEN_SEGMENTS
 
     def guard(self, rows: str, log: TopicLog, now: int) -> str:
-        """Build the SQL assertion that the log view ``rows`` has no unexpired row for this token."""
-        return (
-            f"(SELECT {IS_UNUSED} FROM {rows} WHERE partition = {TOKEN_PARTITION} AND segment = {self.segment}"
-            f" AND offset = {self.hash} AND get_json_object(control, '$.digest') = '{self.digest}'"
-            f" AND unix_millis(appended_at) > {compute_expiry_cutoff(log, now)})"
-        )
+        """Build the SQL assertion that the log view ``rows`` has no use of this token.
+
+        It raises an error if there is one. Were it merely false, Delta would skip the commit and report success.
+        """
+        segment = f"partition = {TOKEN_PARTITION} AND segment = {self.segment}"
+        return f"(SELECT {IS_UNUSED} FROM {rows} WHERE {segment} AND {self._match_uses(log, now)})"
+
+    def _match_uses(self, log: TopicLog, now: int) -> str:
+        """Build the SQL condition for the rows of the token's segment that block an append: its unexpired ones."""
+        is_unexpired = f"unix_millis(appended_at) > {compute_expiry_cutoff(log, now)}"
+        return f"{match_digests([self.digest], [self.hash])} AND {is_unexpired}"
 
     def rows(
         self, batch: str, epoch: int, offsets: Mapping[int, tuple[int, int]], records: int, ends: Mapping[int, int]
@@ -112,6 +117,12 @@ class SyncToken(Token):
     ) -> list[tuple[Any, ...]]:
         """Build the token's control row."""
         return super().rows(batch, epoch, offsets or {index: (end, end) for index, end in ends.items()}, records, ends)
+
+
+def match_digests(digests: Collection[str], offsets: Collection[int]) -> str:
+    """Build the SQL condition for the control rows with these digests. Their offsets allow data skipping."""
+    listed = ", ".join(f"'{digest}'" for digest in digests)
+    return f"offset IN ({format_sql_list(offsets)}) AND get_json_object(control, '$.digest') IN ({listed})"
 
 
 def encode_result(offsets: Mapping[int, tuple[int, int]], records: int) -> dict[str, Any]:
@@ -167,12 +178,9 @@ class QuarantineMarker(Token):
         """Create the marker for a batch."""
         return cls(f"aside-{batch}", batch)
 
-    def guard(self, rows: str, log: TopicLog, now: int) -> str:
-        """Build the SQL assertion that the log has no row for this marker, of any age."""
-        return (
-            f"(SELECT {IS_UNUSED} FROM {rows} WHERE partition = {TOKEN_PARTITION} AND segment = {self.segment}"
-            f" AND offset = {self.hash} AND get_json_object(control, '$.digest') = '{self.digest}')"
-        )
+    def _match_uses(self, log: TopicLog, now: int) -> str:
+        """Match the marker's rows of any age."""
+        return match_digests([self.digest], [self.hash])
 
     def rows(
         self, batch: str, epoch: int, offsets: Mapping[int, tuple[int, int]], records: int, ends: Mapping[int, int]
