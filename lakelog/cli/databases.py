@@ -23,10 +23,6 @@ from lakelog.model.text import format_count
 from lakelog.model.topic_defaults import HISTORY
 
 commands = typer.Typer()
-HISTORY_WITHOUT_SLOT = (
-    "Without a replication slot, the history has only the values that a run reads: if a row changes twice between two"
-    " runs, its first value gets no period. For PostgreSQL, --slot NAME reads every change."
-)
 
 
 @register_command(commands, example="lakelog replicate jdbc:postgresql://db:5432/shop --user reader --dry-run")
@@ -84,8 +80,6 @@ def replicate(
     database = draft.settings.databases[name]
     settings = replace(draft.settings, databases={name: database})
     root.validate_lake(settings, creating=True)
-    if history and not database.section.get("slot"):
-        output.print_warnings({HISTORY_WITHOUT_SLOT: 0})
     lake = call.start_spark(settings, writing=not dry_run)
     if dry_run:
         if not call.json:

@@ -9,7 +9,7 @@ from __future__ import annotations
 import contextlib
 import threading
 from collections import deque
-from collections.abc import Callable, Collection, Mapping
+from collections.abc import Callable, Collection, Iterable, Mapping
 from dataclasses import dataclass, field
 from typing import Any
 
@@ -31,8 +31,8 @@ from lakelog.ingest.columns import fold_name, list_names
 from lakelog.ingest.inputs.inference import combine_settings
 from lakelog.ingest.inputs.tabular import flatten_type
 from lakelog.ingest.messages.events import TableName
-from lakelog.model import topic_defaults
-from lakelog.model.config import did_you_mean, parse
+from lakelog.model import history_settings, topic_defaults
+from lakelog.model.config import HISTORY_TABLE, did_you_mean, parse
 from lakelog.model.declarations import TopicDeclaration
 from lakelog.model.hints import configure_hint
 from lakelog.model.mapping import DMS, RowMapping
@@ -138,6 +138,7 @@ class DatabasePlan:
                 raise error
         self._owners |= {name: self.database.label(table) for table, name in self.topics.items()}
         self._warn_of_leftovers()
+        self._warn_of_history(self.topics)
 
     def prepare(
         self,
@@ -329,6 +330,7 @@ class DatabasePlan:
         missing = {name: table for table, name in self.topics.items() if name not in self._owners}
         if not missing:
             return
+        self._warn_of_history(missing.values())
         lake_table = self._lakes.start_spark()._context.table
         if lake_table.properties() is None:
             lake_table.create()
@@ -376,6 +378,19 @@ class DatabasePlan:
             if error.name != "TOPIC_ALREADY_EXISTS" or lake.topic(name).config.text(REPLICA_OF) != label:
                 extend_message(error, before=f"{name}:")
                 raise
+
+    def _warn_of_history(self, tables: Iterable[TableName]) -> None:
+        """Warn if any of the tables is to have a history, and its reader does not see every change."""
+        if self.database.kind != "jdbc" or "slot" in self.database.section:
+            return
+        declared = map(self._build_settings, tables)
+        switches = (settings.get(name, "") for settings in declared for name in (history_settings.KEEP, HISTORY_TABLE))
+        if any(map(target.is_enabled, switches)):
+            self._reader.warnings[
+                "Without a replication slot, the history has only the values that a run reads: if a row changes twice"
+                " between two runs, its first value gets no period. For PostgreSQL, a slot reads every change: pass"
+                f" --slot NAME to replicate, or set slot under [databases.{self.database.name}]."
+            ] = None
 
     def _warn_of_leftovers(self) -> None:
         """Warn of topics whose tables are gone, and of names that match no table."""

@@ -32,3 +32,14 @@ def test_periods_have_times(spark, postgres, cli, here, slot):
     assert rows[1, "a"]["_valid_from"] < before and rows[1, "b"]["_valid_from"] == updated
     assert before < updated < between < deleted < after if slot else after < updated == deleted
     assert rows[1, "b"]["_timestamp"] > after
+
+
+def test_a_history_in_the_file_warns_once_without_a_slot(spark, postgres, cli, here):
+    postgres.execute("CREATE TABLE plans (id int PRIMARY KEY, plan text); INSERT INTO plans VALUES (1, 'a')")
+    (here / "lakelog.toml").write_text(
+        f'root = "./lake"\n[databases.shop]\njdbc = "{postgres.url}"\nuser = "cdc"\n'
+        'settings = { "publish.history.table" = true }\n'
+    )
+    assert "first value gets no period" in run(cli, "run --all").err
+    assert "first value gets no period" not in run(cli, "run --all").err
+    assert "first value gets no period" in run(cli, "apply").err
