@@ -250,6 +250,22 @@ def test_each_overwrite_of_a_table_without_a_feed_has_its_periods(lake, here):
 
 
 @pytest.mark.long
+def test_a_history_table_without_times_also_gets_each_overwrite(lake, here):
+    def overwrite(plan):
+        write_deltalake(here / "source", pyarrow.table({"id": [1], "plan": [plan]}), mode="overwrite")
+
+    overwrite("a")
+    lake.create_topic("plans", key="id BIGINT", value="plan STRING", config={"publish.history.table": True})
+    source = {"table": str(here / "source"), "removed_rows": "delete", "reload_without_feed": True}
+    config = {"topics": {"plans": {"sources": [source]}}}
+    lake.run(config)
+    overwrite("b")
+    overwrite("c")
+    lake.run(config)
+    assert [row["plan"] for row in read_both(lake.topic("plans"))] == ["a", "b", "c"]
+
+
+@pytest.mark.long
 def test_an_adopted_table_starts_its_history(spark, lake, here):
     write_deltalake(here / "old", pyarrow.table({"id": [1], "plan": ["a"]}))
     assert "leave no periods" not in str(lake.adopt("plans", here / "old", key_columns="id", dry_run=True).notes)

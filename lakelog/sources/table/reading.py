@@ -9,7 +9,9 @@ from dataclasses import dataclass
 from typing import TYPE_CHECKING, Any, NamedTuple
 
 from lakelog.errors import LakelogError, NotFound, Refused
+from lakelog.metadata.published_table import is_enabled
 from lakelog.model import history_settings
+from lakelog.model.config import HISTORY_TABLE, TopicConfig
 from lakelog.sources.table import input_keys
 from lakelog.sources.table.appends import VERSION, list_file_names, read_appends
 from lakelog.sources.table.changes import build_records, drop_erased, select_new_rows
@@ -72,8 +74,7 @@ class VersionReader:
             facts=facts,
             warned=warned,
             restore=restore,
-            # Topics of earlier releases can have history.keep, and rely on a reload to skip a corrected overwrite.
-            keeps_history=self.topic.log.config.flag(history_settings.TIME),
+            keeps_history=_needs_each_version(self.topic.config),
         )
         with contextlib.ExitStack() as settings:
             try:
@@ -137,6 +138,14 @@ class VersionReader:
             if plan.rows is Rows.NEW:
                 return select_new_rows(changes)
             return build_records(changes, facts.find_tombstones(plan.span) if plan.has_tombstones else None)
+
+
+def _needs_each_version(config: TopicConfig) -> bool:
+    """Return whether a reload must stop at each rewrite, to give its rows their periods.
+
+    ``history.keep`` alone does not count: topics of earlier releases rely on a reload to skip a corrected overwrite.
+    """
+    return config.flag(history_settings.TIME) or is_enabled(config.text(HISTORY_TABLE))
 
 
 def _build_expired_error(topic: Topic, source: TableSettings, version: int, cause: str) -> Refused:
