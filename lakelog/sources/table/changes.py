@@ -68,8 +68,7 @@ def count_outdated_keys(context: TopicContext, changes: Changes, table: DataFram
     log = context.log
 
     def parse(rows: DataFrame) -> DataFrame:
-        opened = open_input(rows.sparkSession, align_columns(rows, changes.added), FileOptions(), log.types)
-        return select_content(parse_known_columns(opened, mapping, log.types))
+        return _parse(align_columns(rows, changes.added), log.types, mapping)
 
     def select_content(records: DataFrame) -> DataFrame:
         return records.selectExpr("key", f"{build_comparable_sql('value', log.types.value)} AS content")
@@ -81,6 +80,30 @@ def count_outdated_keys(context: TopicContext, changes: Changes, table: DataFram
             return 0
         current = select_content(read_current_rows(context, log, context.read_end()))
         return current.intersect(removed).subtract(others).join(others, "key", "left_semi").count()
+
+
+def count_lowered_keys(context: TopicContext, changes: Changes, mapping: RowMapping) -> int:
+    """Count the keys whose row in the topic is a removed row that outranks the added rows of the key.
+
+    Cost: one Spark job that groups the removed and added rows. If an ordering value has fallen, also a join with the
+    topic's rows.
+    """
+    log = context.log
+    version = log.rule.version()
+    removed = _parse(align_columns(changes.removed, changes.added), log.types, mapping)
+    added = _parse(changes.added, log.types, mapping)
+    sides = removed.select("key", version.alias("removed")).unionByName(
+        added.select("key", version.alias("added")), allowMissingColumns=True
+    )
+    highest = sides.groupBy("key").agg(F.max("removed").alias("removed"), F.max("added").alias("added"))
+    # The append itself reports an ordering value that has become NULL.
+    lowered = highest.filter("removed > added")
+    with translate_mapping_errors(mapping):
+        if lowered.isEmpty():
+            return 0
+        # The topic lacks a removed row that has been reverted.
+        current = read_current_rows(context, log, context.read_end()).select("key", version.alias("removed"))
+        return current.join(lowered, ["key", "removed"], "left_semi").count()
 
 
 def select_new_rows(changes: Changes) -> DataFrame:
@@ -122,7 +145,10 @@ def drop_erased(context: TopicContext, rows: DataFrame, mapping: RowMapping) -> 
 
 def _pair_with_keys(rows: DataFrame, types: Types, mapping: RowMapping) -> DataFrame:
     """Return each row that passes ``where`` as a struct, next to the key and partition that an append would give it."""
-    source = open_input(rows.sparkSession, rows.withColumn(EXTRA + ROW, F.struct("*")), FileOptions(), types)
-    # The append itself applies the topic's unknown.columns setting.
-    records = parse_known_columns(source, mapping, types)
+    records = _parse(rows.withColumn(EXTRA + ROW, F.struct("*")), types, mapping)
     return records.select(F.struct("key", "partition").alias(KEY), ROW)
+
+
+def _parse(rows: DataFrame, types: Types, mapping: RowMapping) -> DataFrame:
+    """Return the records that an append would make of the rows. Only the append applies ``unknown.columns``."""
+    return parse_known_columns(open_input(rows.sparkSession, rows, FileOptions(), types), mapping, types)

@@ -115,6 +115,12 @@ class VersionFacts(Facts):
         table = self._read_pinned(span.after)
         return changes.count_outdated_keys(self._topic._context, self.read_changes(span), table, self._source.mapping)
 
+    def count_lowered_keys(self, span: Span) -> int:
+        # Only a transform could tell the ordering values of the removed rows.
+        if self._source.transform or not self._topic.rule.columns:
+            return 0
+        return changes.count_lowered_keys(self._topic._context, self.read_changes(span), self._source.mapping)
+
     def read_table(self, version: int) -> DataFrame:
         """Return all rows of a version, with the columns that were added since."""
         return self._add_later_columns(self._read_pinned(version), version)

@@ -129,6 +129,15 @@ def describe_outdated_keys(source: TableSettings, version: int, count: int) -> s
     )
 
 
+def describe_lowered_keys(source: TableSettings, version: int, count: int) -> str:
+    """Return the warning for a version that replaced rows by ones with lower ordering values."""
+    return (
+        f"Version {version} of {source} lowered the ordering value of {format_count(count, 'key')}, so the topic keeps"
+        " the earlier values. To follow the table, revert the versions that added the higher ones, or repeat init with"
+        f" {spell_option('replace')}. If such rewrites are usual, add {spell_option('order_by', 'none')} to that init."
+    )
+
+
 def describe_missed_removals(source: TableSettings, version: int, cause: LakelogError | None = None) -> str:
     """Return the warning for the first read of a renamed source that could not look for deleted keys."""
     return join_sentences(

@@ -204,6 +204,10 @@ class _Facts:
     def count_deleted_keys(self, span):
         return len(self.list_deleted(span))
 
+    def count_lowered_keys(self, span):
+        """The topic has no ordering column."""
+        return 0
+
     def count_outdated_keys(self, span):
         removed, added = self._read_changes(span)
         remaining = dict(self._read_state(span.after)).keys() - dict(added).keys()

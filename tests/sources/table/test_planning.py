@@ -105,7 +105,7 @@ def test_a_commit_that_changes_no_row_is_not_pending(source):
         ("append", "delete", False, ""),
         ("removal", "ignore", False, ""),
         ("update", "ignore", True, "read_feed"),
-        ("update", "delete", True, "read_feed has_dropped_keys"),
+        ("update", "delete", True, "read_feed has_dropped_keys count_lowered_keys"),
         ("removal", "delete", True, "read_feed has_dropped_keys has_repeated_keys count_outdated_keys"),
         ("overwrite", "ignore", False, "list_loaded read_feed is_harmless"),
         ("unnamed append", "ignore", True, "read_feed removes_rows"),

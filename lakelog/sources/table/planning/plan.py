@@ -132,3 +132,6 @@ class Facts(Protocol):
 
     def count_outdated_keys(self, span: Span) -> int:
         """Count the keys whose row in the topic a span removed, and for which the table still has other rows."""
+
+    def count_lowered_keys(self, span: Span) -> int:
+        """Count the keys whose row in the topic a span replaced by one with a lower ordering value, which loses."""

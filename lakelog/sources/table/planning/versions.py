@@ -176,7 +176,15 @@ class VersionPlanner:
         return self._plan_changes(span)
 
     def _plan_changes(self, span: Span) -> Plan:
-        return self._plan_events(span) if self._has_events else self._plan_current_rows(span)
+        if self._has_events:
+            return self._plan_events(span)
+        plan = self._plan_current_rows(span)
+        # A RESTORE has its own warning, and the feed of a removal has no added rows.
+        may_lower = self.restore is None and (self._commit.kind is not Kind.REMOVAL or span.method is Method.RELOAD)
+        if may_lower and (count := self.facts.count_lowered_keys(span)):
+            lowered = removals.describe_lowered_keys(self.source, span.after, count)
+            return plan._replace(warnings=[*plan.warnings, lowered])
+        return plan
 
     def _plan_events(self, span: Span) -> Plan:
         """Load the rows that a table of events did not have, and delete nothing."""
