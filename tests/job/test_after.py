@@ -2,7 +2,9 @@
 
 import gc
 import json
+import time
 from pathlib import Path
+from types import SimpleNamespace
 
 import pytest
 from deltalake import DeltaTable
@@ -206,7 +208,8 @@ def test_dependent_runs_once_the_wait_for_a_lease_has_succeeded(read, cli, monke
         monkeypatch.setattr(lease.runs_table, "unrecorded_runs", {"another run"})
 
     hold_prices()
-    monkeypatch.setattr(lease.time, "sleep", end_other_run)
+    # The module itself must stay as it is, because Py4J's threads sleep too.
+    monkeypatch.setattr(lease, "time", SimpleNamespace(monotonic=time.monotonic, sleep=end_other_run))
     summary = start_run(lambda: load(environment={}), RunOptions(wait="10 minutes"))
     assert read == ["prices", "shop"]
     assert [(report.outcome, report.recorded) for report in summary.runs] == [("done", True)] * 2
