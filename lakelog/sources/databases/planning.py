@@ -388,8 +388,8 @@ class DatabasePlan:
         if any(map(target.is_enabled, switches)):
             self._reader.warnings[
                 "Without a replication slot, the history has only the values that a run reads: if a row changes twice"
-                " between two runs, its first value gets no period. For PostgreSQL, a slot reads every change: pass"
-                f" --slot NAME to replicate, or set slot under [databases.{self.database.name}]."
+                " between two runs, its first value gets no period. For PostgreSQL, a slot reads every change: set"
+                f' slot = "NAME" under [databases.{self.database.name}].'
             ] = None
 
     def _warn_of_leftovers(self) -> None:
