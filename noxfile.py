@@ -50,7 +50,7 @@ def versions(session: nox.Session, spark: str, delta: str) -> None:
 @nox.session
 def comet(session: nox.Session) -> None:
     """Run the self-test and a large topic under DataFusion Comet, and print the cost beside Spark's. Needs Maven."""
-    session.install("--no-compile", "-c", ".ci/constraints.txt", "psutil", "-e", ".[local]")
+    session.install("--no-compile", "-c", ".ci/constraints.txt", "psutil", "pytest", "-e", ".[local]")
     folder = Path(session.create_tmp()).resolve()
     session.run("mvn", "-q", "dependency:copy", f"-Dartifact={COMET}", f"-DoutputDirectory={folder}", external=True)
     jar = str(folder / "{1}-{2}.jar".format(*COMET.split(":")))
