@@ -68,7 +68,7 @@ def count_outdated_keys(context: TopicContext, changes: Changes, table: DataFram
     log = context.log
 
     def parse(rows: DataFrame) -> DataFrame:
-        return _parse(align_columns(rows, changes.added), log.types, mapping)
+        return select_content(_parse(align_columns(rows, changes.added), log.types, mapping))
 
     def select_content(records: DataFrame) -> DataFrame:
         return records.selectExpr("key", f"{build_comparable_sql('value', log.types.value)} AS content")
