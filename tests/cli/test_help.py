@@ -89,6 +89,20 @@ def test_long_help_starts_with_the_few_main_options(command: str, essential: str
     assert "--delimiter" in flags["File formats"]
 
 
+@pytest.mark.parametrize("command", ["init", "adopt"])
+def test_short_help_has_the_example_and_only_the_main_options(command: str, cli: Cli) -> None:
+    short, full = cli(f"{command} -h").out, cli(f"{command} --help").out
+    main_options = re.search(r"^Options:\n(?: .*\n)+", full, re.MULTILINE)[0]
+    assert short.index(f"lakelog {command} ", short.index("Example:")) < short.index(main_options)
+    assert re.findall(r"^(\w[\w ]+):$", short, re.MULTILINE) == ["Arguments", "Options"]
+    assert "--help" in short.partition(main_options)[2]
+    assert cli(f"{command} -h --help").out == full
+
+
+def test_short_help_of_a_command_with_few_options_is_complete(cli: Cli) -> None:
+    assert cli("status -h").out == cli("status --help").out
+
+
 def test_help_shows_every_flag_and_no_python_type() -> None:
     for name, command in walk_commands(typer.main.get_group(app)):
         text = command.get_help(typer.Context(command, info_name=name))
@@ -109,6 +123,7 @@ def test_config_names_a_file_or_a_setting(file: str, tmp_path: Path, monkeypatch
         "topic configure": "t",
         "topic copy": "t new",
         "lake configure": "",
+        "replicate": "jdbc:postgresql://db/shop",
     }
     for name, arguments in required.items():
         words = f"{arguments} --config a.b=1 --config {file} --set a.b=2 --config=c=./d".split()

@@ -14,7 +14,7 @@ import typer
 from typer.core import TyperCommand
 
 from lakelog.cli.console import output
-from lakelog.cli.console.help import format_argument, write_parameters
+from lakelog.cli.console.help import format_argument, list_other_groups, write_parameters
 from lakelog.cli.console.input import require_choice
 from lakelog.cli.console.repeated import list_given
 from lakelog.errors import NOTHING_WRITTEN, UNSUPPORTED_FEATURE, InvalidRequest, LakelogError, NotReady
@@ -70,6 +70,8 @@ FormatOption = Annotated[
 # The input options that the user gave, as keywords of `Topic.append`.
 Inputs = dict[str, Any]
 COMMON_OPTIONS: dict[str, Any] = {"root": Root, "config": Config, "json": Json, "yes": Yes, "debug": Debug}
+# The entry of a context's ``meta`` that tells -h from --help, which are one option to the parser.
+SHORT_HELP = "lakelog.short_help"
 ASSIGNMENT = re.compile(r"[^/=]*=")
 BARE_NAME = re.compile(r"[\w.]+")
 # Matches a leading SQL comment, but not an option (--name or --name=value) or a bare --.
@@ -189,7 +191,25 @@ def _translate_spark_error(error: Exception, topic: object) -> LakelogError | No
 
 
 class Command(TyperCommand):
-    """A command with grouped help. If it has ``--set``, it also takes the older spelling ``--config NAME=VALUE``."""
+    """A command with grouped help, of which ``-h`` shows the first group.
+
+    If it has ``--set``, it also takes the older spelling ``--config NAME=VALUE``.
+    """
+
+    def format_help(self, ctx: Any, formatter: Any) -> None:
+        """Write the whole help, or for ``-h`` the summary, the example and the main options."""
+        parameters = self.get_params(ctx)
+        others = list_other_groups(parameters)
+        if not (others and ctx.meta.get(SHORT_HELP)):
+            return super().format_help(ctx, formatter)
+        self.format_usage(ctx, formatter)
+        formatter.write_paragraph()
+        with formatter.indentation():
+            formatter.write_text((self.help or "").partition("\n\n")[0])
+        self.format_epilog(ctx, formatter)
+        write_parameters(parameters, formatter, main_only=True)
+        formatter.write_paragraph()
+        formatter.write_text(f"--help has the full description and the other options: {'; '.join(others)}.")
 
     def collect_usage_pieces(self, ctx: Any) -> list[str]:
         """List the parts of the usage line."""
@@ -204,6 +224,7 @@ class Command(TyperCommand):
         """Turn each ``--config`` that gives a setting into ``--set``, warn of repeated options, and parse as usual."""
         if any("--set" in parameter.opts for parameter in self.params):
             args = list(map(_respell_setting, args, [*args[1:], ""]))
+        ctx.meta[SHORT_HELP] = "-h" in args and "--help" not in args
         warn_of_repeated(list_given(self.params, args))
         return super().parse_args(ctx, args)
 

@@ -63,15 +63,24 @@ def format_argument(argument: Any) -> str:
     return f"{syntax}..." if argument.nargs == -1 else syntax
 
 
-def write_parameters(parameters: Sequence[Any], formatter: Any) -> None:
-    """Write the lists of a command's arguments and options."""
+def write_parameters(parameters: Sequence[Any], formatter: Any, *, main_only: bool = False) -> None:
+    """Write the lists of a command's arguments and options, or only the arguments and the main options."""
     shown = [parameter for parameter in parameters if not getattr(parameter, "hidden", False)]
     arguments = [parameter for parameter in shown if parameter.param_type_name == "argument"]
     options = [parameter for parameter in shown if parameter.param_type_name == "option"]
-    for title, members in {"Arguments": arguments, **group_options(options)}.items():
+    groups = group_options(options)
+    if main_only:
+        groups = {MAIN_OPTIONS: groups[MAIN_OPTIONS]}
+    for title, members in {"Arguments": arguments, **groups}.items():
         if members:
             with formatter.section(title):
                 formatter.write_dl([_describe(parameter) for parameter in members])
+
+
+def list_other_groups(parameters: Sequence[Any]) -> list[str]:
+    """Return the titles of the groups of options that follow a command's main options."""
+    options = [parameter for parameter in parameters if parameter.param_type_name == "option" and not parameter.hidden]
+    return [title for title, members in group_options(options).items() if members and title != MAIN_OPTIONS]
 
 
 def _describe(parameter: Any) -> tuple[str, str]:
