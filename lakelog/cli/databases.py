@@ -10,6 +10,7 @@ import typer
 from lakelog.cli.apply import print_applied
 from lakelog.cli.console import output
 from lakelog.cli.console.context import CommandContext, OptionalTopic, register_command
+from lakelog.cli.console.input import parse_settings
 from lakelog.cli.console.progress import show_progress
 from lakelog.cli.running import report_run
 from lakelog.cli.topics import DeletionVectors, History, SoftDelete
@@ -54,6 +55,10 @@ def replicate(
         str | None, typer.Option(metavar="CLASS", help="The JDBC driver, if not that of PostgreSQL, MySQL or MariaDB.")
     ] = None,
     soft_delete: SoftDelete = None,
+    setting: Annotated[
+        list[str] | None,
+        typer.Option("--set", metavar="NAME=VALUE", help="A setting of each table's topic. Repeatable."),
+    ] = None,
     deletion_vectors: DeletionVectors = False,
     history: History = False,
     dry_run: Annotated[bool, typer.Option("--dry-run", help="Show the plan, and write nothing.")] = False,
@@ -73,7 +78,7 @@ def replicate(
     given = {"user": user, "password": password, "driver": driver, "include": include, "exclude": exclude}
     section = build_section(url, {**given, "prefix": prefix, "cursor": cursor, "slot": slot})
     flagged = {**(ALL_VECTORS if deletion_vectors else {}), **(HISTORY if history else {})}
-    if topic_settings := add_soft_delete(flagged, soft_delete):
+    if topic_settings := add_soft_delete({**flagged, **parse_settings(setting, "--set")}, soft_delete):
         section["settings"] = dict(topic_settings)
     name = name or choose_name(section)
     draft = Draft(name, section, root=call.root, config=call.config)

@@ -9,9 +9,11 @@ from typing import Any
 from urllib.parse import unquote
 
 from lakelog.errors import NOTHING_WRITTEN, InvalidConfig
+from lakelog.model.config import parse
 from lakelog.model.hints import cli_hint
 from lakelog.model.toml_text import format_value
 from lakelog.setup.draft import ConfigDraft
+from lakelog.setup.keywords import parse_topic_settings
 from lakelog.sources.jdbc.connection import JdbcConnection
 
 # The variables from which each database's own client takes its password.
@@ -47,6 +49,8 @@ class Draft(ConfigDraft):
 
     def __init__(self, name: str, section: Mapping[str, Any], *, root: str | None, config: str | None) -> None:
         super().__init__(root=root, config=config)
+        if "settings" in section:
+            section = {**section, "settings": parse_topic_settings(section["settings"], self.file.parent.resolve())}
         existing = self.content.get("databases", {}).get(name)
         if existing is None:
             self.put("databases", name, section)
@@ -57,7 +61,7 @@ class Draft(ConfigDraft):
                 fix=f"Edit that section and run {cli_hint('run', all=True)}, or add another database with --name.",
                 setting=f"databases.{name}",
             )
-        elif not section.get("settings", {}).items() <= self.settings.databases[name].section["settings"].items():
+        elif not _has_settings(self.settings.databases[name].section, section.get("settings", {})):
             raise InvalidConfig(
                 f"{self.file} already has [databases.{name}] with other topic settings.",
                 effect=NOTHING_WRITTEN,
@@ -65,3 +69,8 @@ class Draft(ConfigDraft):
                 f" {cli_hint('apply')}.",
                 setting=f"databases.{name}",
             )
+
+
+def _has_settings(section: Mapping[str, Any], wanted: Mapping[str, Any]) -> bool:
+    """Return whether a section has these topic settings, in whatever spelling: ``true`` in TOML, or text of --set."""
+    return parse(wanted).items() <= parse(section["settings"]).items()

@@ -93,6 +93,19 @@ def test_replicate_says_how_to_add_topic_settings(tmp_path, monkeypatch):
     assert Draft("shop", section, root=None, config=None).addition == ""
 
 
+def test_replicate_resumes_with_settings_in_another_spelling(tmp_path, monkeypatch):
+    (tmp_path / "jobs").mkdir()
+    monkeypatch.chdir(tmp_path)
+    section = build_section("jdbc:postgresql://db/shop", {})
+    first = {"history.keep": True, "quality.suites": "suites"}
+    Draft("shop", {**section, "settings": first}, root=None, config=None).write()
+    monkeypatch.chdir("jobs")
+    again = {"history.keep": "true", "quality.suites": "../suites"}
+    assert Draft("shop", {**section, "settings": again}, root=None, config=None).addition == ""
+    with pytest.raises(InvalidConfig, match="Did you mean history.keep"):
+        Draft("other", {**section, "settings": {"history.kep": "true"}}, root=None, config=None)
+
+
 def test_replicate_extends_the_file(tmp_path, monkeypatch):
     monkeypatch.chdir(tmp_path)
     file, before = tmp_path / "lakelog.toml", '# mine\n[topics.a]\nkey = "INT"'

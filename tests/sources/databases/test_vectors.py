@@ -16,8 +16,9 @@ ORDERS = "CREATE TABLE orders (id int PRIMARY KEY, note text); INSERT INTO order
 @pytest.mark.integration
 def test_the_flag_turns_them_on_for_both_tables(postgres, cli, here, monkeypatch):
     postgres.execute(ORDERS)
-    command = f"replicate {postgres.url} {LOGIN} --deletion-vectors"
+    command = f"replicate {postgres.url} {LOGIN} --deletion-vectors --set max.staleness.ms=7200000"
     run(cli, command)
+    assert "7200000" in run(cli, "topic describe orders --json").out
     set_table_size(monkeypatch, "large")
     postgres.execute("UPDATE orders SET note = 'new' WHERE id = 1; DELETE FROM orders WHERE id = 2")
     run(cli, command)
