@@ -20,7 +20,7 @@ from lakelog.api.operations.repair.lake import repair_by_name
 from lakelog.api.operations.repair.plan import RepairPlan
 from lakelog.api.operations.topics import copying, lake_settings, lifecycle
 from lakelog.errors import InvalidRequest
-from lakelog.model.arguments import validate_settings
+from lakelog.model.arguments import choose_settings, validate_settings
 from lakelog.model.display import render_html_table
 from lakelog.model.names import check_root, get_scheme, resolve_root
 from lakelog.model.ordering import add_order_by
@@ -138,11 +138,12 @@ class BaseLake:
         key: str | None = None,
         value: str | None = None,
         partitions: int = 1,
-        config: Mapping[str, Any] | None = None,
+        settings: Mapping[str, Any] | None = None,
         like: Any = None,
         key_columns: Sequence[str] = (),
         decode: str | Mapping[str, Any] | None = None,
         order_by: str | Sequence[str] | None = None,
+        config: Mapping[str, Any] | None = None,
     ) -> Topic:
         """Create a topic with its log, latest table and views.
 
@@ -152,13 +153,14 @@ class BaseLake:
                 Defaults to BINARY.
             value: The value type: any type or a field list. Defaults to BINARY.
             partitions: The number of log partitions. Only `copy_topic` changes it later.
-            config: Settings by Kafka name. A valid but probably unintended setting produces a Python warning.
+            settings: Settings by Kafka name. A valid but probably unintended setting produces a Python warning.
             like: A file or DataFrame from which to infer the types that are not given. See `lakelog.types_like`.
             key_columns: The columns of ``like`` that form the key.
             decode: Read ``like`` as a file of messages, as in `Topic.append`. ``"debezium"`` also orders the topic by
                 the database's log position.
             order_by: The value columns that decide which record of a key is the latest, such as ``updated_at``. Short
                 for ``compaction.strategy=column`` on them. By default, the last record appended wins.
+            config: An older name of ``settings``.
 
         Returns:
             The new, empty topic.
@@ -182,7 +184,7 @@ class BaseLake:
             key=key,
             value=value,
             partitions=partitions,
-            config=add_order_by(validate_settings(config or {}), order_by),
+            config=add_order_by(validate_settings(choose_settings(settings, config) or {}), order_by),
             like=like,
             key_columns=key_columns,
             decode=decode,
@@ -227,8 +229,9 @@ class BaseLake:
         key: str | None = None,
         value: str | None = None,
         partitions: int | None = None,
-        config: Mapping[str, Any] | None = None,
+        settings: Mapping[str, Any] | None = None,
         take_published: bool = False,
+        config: Mapping[str, Any] | None = None,
     ) -> Topic:
         """Copy a topic to rename it, rename or drop columns, or change types or the partition count.
 
@@ -245,8 +248,9 @@ class BaseLake:
             value: The new value type. Defaults to the other columns. Columns match by name: an omitted one is
                 dropped, and a new one is NULL.
             partitions: The new number of partitions.
-            config: Settings that differ from the old topic's. The ordering rule must stay the same.
+            settings: Settings that differ from the old topic's. The ordering rule must stay the same.
             take_published: Take over the old topic's published table, and give it the new columns.
+            config: An older name of ``settings``.
 
         Returns:
             The new topic. A Python warning reports what it lacks: quarantined records, quality suites, or records
@@ -273,7 +277,7 @@ class BaseLake:
             key=key,
             value=value,
             partitions=partitions,
-            config=config,
+            config=choose_settings(settings, config),
             take_published=take_published,
         )
 

@@ -769,7 +769,7 @@ def apply_changes(
     """
     fixed = [name for name in settings if name in SETTINGS and SETTINGS[name].fixed]
     if fixed:
-        hint = copy_hint(config={fixed[0]: settings[fixed[0]]})
+        hint = copy_hint(settings={fixed[0]: settings[fixed[0]]})
         raise InvalidConfig(f"{fixed[0]} is fixed when a topic is created. To change it, copy the topic with {hint}.")
     if "partitions" in settings:
         raise InvalidConfig(

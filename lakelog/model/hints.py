@@ -240,5 +240,5 @@ def configure_hint(topic: str, setting: str, value: str) -> str:
 def copy_hint(topic: str | None = None, **options: object) -> str:
     """Return the call or command that copies a topic with these options."""
     topic = topic or get_hinted_topic()
-    flags = {"set" if name == "config" else name: value for name, value in options.items()}
+    flags = {"set" if name == "settings" else name: value for name, value in options.items()}
     return command_hint(spell_command("topic copy", topic, "NEW", **options), "topic copy", topic, "NEW", **flags)

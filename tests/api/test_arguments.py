@@ -169,3 +169,11 @@ def test_orderability_ignores_field_names(lake: Lake) -> None:
     assert lake.create_topic("by_struct", key="STRING", value=value, config=rule).verify().problems == []
     with pytest.raises(InvalidConfig, match=r"deep is array<struct<at:map<string,int>>>, which is not orderable"):
         lake.create_topic("by_map", key="STRING", value=value, config={**rule, "compaction.strategy.column": "deep"})
+
+
+@pytest.mark.long
+def test_topic_settings_have_two_names(lake: Lake) -> None:
+    assert lake.create_topic("new", settings={"segment.ms": 1000}).config.number("segment.ms") == 1000
+    with pytest.raises(InvalidRequest, match="Both settings and config"):
+        lake.create_topic("both", settings={"segment.ms": 1000}, config={"retention.ms": 1000})
+    assert lake.topics() == ["new"]

@@ -135,6 +135,10 @@ def test_explain_reports_every_record(lake: Lake, clock: Clock) -> None:
             topic.explain(wrong)
     with pytest.raises(InvalidRequest, match="cleanup.policy is not an ordering setting"):
         topic.explain(key, config={"cleanup.policy": "delete"})
+    with pytest.raises(InvalidRequest, match="cleanup.policy is not an ordering setting"):
+        topic.explain(key, settings={"cleanup.policy": "delete"})
+    with pytest.raises(InvalidRequest, match="cleanup.policy is not an ordering setting"):
+        topic.what_if(settings={"cleanup.policy": "delete"})
     with pytest.raises(InvalidConfig, match="there is no field|has no field"):
         topic.what_if({"compaction.strategy": "column", "compaction.strategy.column": "m"})
 

@@ -156,7 +156,7 @@ def test_a_reverted_file_outlasts_a_copy_during_a_reload(lake, tmp_path):
     with pytest.raises(Refused, match="has not loaded its sources"):
         story.rename()
     assert lake.topics() == ["orders"]
-    lake.copy_topic("orders", "twin", config={"publish.table": True})
+    lake.copy_topic("orders", "twin", settings={"publish.table": True})
     story.name = "twin"
     story.published = f"{lake.root}/twin/published"
     assert story.run() == {1: 10, 2: 20}

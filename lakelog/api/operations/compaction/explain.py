@@ -28,7 +28,7 @@ def explain_key(context: TopicContext, key: Any, *, config: Mapping[str, Any] | 
 
 
 @survives_lost_executors
-def compare_ordering(context: TopicContext, config: Mapping[str, Any]) -> WhatIf:
+def compare_ordering(context: TopicContext, config: Mapping[str, Any] | None) -> WhatIf:
     """Count the keys whose latest record would differ under other ordering settings. The topic is not changed."""
     context.refresh()
     return explain.compare_rules(_override_ordering(context, config), context.log, read_log_end(context.log, pin=True))

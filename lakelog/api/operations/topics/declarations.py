@@ -169,7 +169,7 @@ def _find_inherited_table(context: TopicContext, kind: Target, declared: str) ->
 
 def _require_unchanged(topic: str, item: str, actual: object, declared: object) -> None:
     if actual != declared:
-        option = {item: declared} if item in ("key", "partitions") else {"config": {item: declared}}
+        option = {item: declared} if item in ("key", "partitions") else {"settings": {item: declared}}
         raise InvalidConfig(
             f"{item} cannot change from {actual} to {declared}. Declare the current value, or copy the topic"
             f" with {copy_hint(topic, **option)}."
