@@ -49,9 +49,9 @@ def date_request(attempt: Attempt, request: Request) -> Request:
 def date_records(attempt: Attempt, records: Iterable[Record], counts: Iterable[int]) -> None:
     """Do what `date_request` does to staged records, in place. ``counts`` has the number of records of each file."""
     token = attempt.source_token
-    if token is None or not token.times or not is_wanted(attempt):
+    if token is None or not any(token.times.values()) or not is_wanted(attempt):
         return
-    times = [time for time, count in zip(token.times, counts, strict=True) for _ in range(count)]
+    times = [part.time for part, count in zip(token.parts, counts, strict=True) for _ in range(count)]
     ignores_timestamps = _ignores_timestamps(attempt)
     for record in records:
         if (time := times[record.number]) and (ignores_timestamps or not record.stamped):
@@ -67,7 +67,7 @@ def _ignores_timestamps(attempt: Attempt) -> bool:
 def _list_file_times(attempt: Attempt) -> dict[str, datetime.datetime | None]:
     token = attempt.source_token
     if token is not None:
-        return dict(zip(token.paths, token.times, strict=True)) if token.times else {}
+        return token.times
     paths = [normalize_path(path) for pattern in attempt.input.paths for path in expand_glob(pattern)]
     return {path: read_dump_time([path]) for path in paths}
 

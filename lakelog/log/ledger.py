@@ -61,6 +61,20 @@ class Placement(NamedTuple):
     is_certain: bool
 
 
+class InputPart(NamedTuple):
+    """A file, a dump or a table version among the input of an append.
+
+    Attributes:
+        path: What its records name as their origin. All files of a dump have one path.
+        time: When its changes happened, if that is known.
+        token: The token that it would have in an append of its own, if the entries do not tell.
+    """
+
+    path: str
+    time: datetime.datetime | None = None
+    token: str = ""
+
+
 @dataclass(frozen=True)
 class LedgerEntry:
     """One ingested item of a source, such as a file.
@@ -127,10 +141,10 @@ class SourceToken(Token):
 
     ``unchanged`` raises an error if the input no longer matches the entries. ``compared`` is `DUMP`, `CORRECTION` or
     empty. The entries store it, so that a revert notices such an input even if it appended nothing. A correction
-    with a ``placement`` is a late file; any other correction replaces a reverted file. ``paths`` has the path of each
-    file in the order of the entries, or a single path for all parts of a dump.
+    with a ``placement`` is a late file; any other correction replaces a reverted file. ``parts`` has each file in the
+    order of the entries, or a whole dump, or each version of a table. It is empty if no input is read.
     ``repeats_file`` means that the file has grown, and starts with the rows of its previous revision.
-    ``day`` is the date in the name of a dump. ``times`` has, for each of the ``paths``, when its changes happened.
+    ``day`` is the date in the name of a dump.
     """
 
     source: str = ""
@@ -138,10 +152,9 @@ class SourceToken(Token):
     unchanged: Callable[[], None] = _skip_change_check
     compared: str = ""
     placement: Placement | None = None
-    paths: tuple[str, ...] = ()
+    parts: tuple[InputPart, ...] = ()
     repeats_file: bool = False
     day: datetime.date | None = None
-    times: tuple[datetime.datetime | None, ...] = ()
 
     @classmethod
     def of(
@@ -152,6 +165,16 @@ class SourceToken(Token):
             "\n".join([source, *(f"{entry.key}\t{entry.size}\t{entry.content}" for entry in entries)]).encode()
         )
         return cls(f"source-{digest.hexdigest()}", source, tuple(entries), unchanged)
+
+    @property
+    def paths(self) -> tuple[str, ...]:
+        """The path of each of the ``parts``."""
+        return tuple(part.path for part in self.parts)
+
+    @property
+    def times(self) -> dict[str, datetime.datetime | None]:
+        """For each of the ``paths``, when its changes happened."""
+        return {part.path: part.time for part in self.parts}
 
     @property
     def deliveries(self) -> dict[str, str]:

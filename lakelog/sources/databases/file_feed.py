@@ -12,7 +12,7 @@ from lakelog.errors import LakelogError, Refused
 from lakelog.ingest.inputs.opening import FileOptions, open_files
 from lakelog.ingest.messages.kafka import KafkaRecords
 from lakelog.ingest.messages.routing import NAMELESS
-from lakelog.log.ledger import LedgerEntry, SourceToken
+from lakelog.log.ledger import InputPart, LedgerEntry, SourceToken
 from lakelog.model.spark_functions import F
 from lakelog.sources.databases.chunks import Chunk
 from lakelog.sources.databases.feed import Feed, Share
@@ -155,7 +155,7 @@ class FileFeed(Feed[FileDemand]):
         uris = [self._uris[file.name] for file in files if file.name in self._uris]
         return Share(
             (F.col("origin") == demand.origin) & F.col("topic").isin(uris),
-            replace(SourceToken.of(demand.source, entries), paths=tuple(file.path for file in files)),
+            replace(SourceToken.of(demand.source, entries), parts=tuple(InputPart(file.path) for file in files)),
             demand.epoch,
             [file.name for file in files],
             sum(file.size for file in files),

@@ -381,11 +381,8 @@ def append_batch(topic: Topic, source: DirectorySettings, batch: Sequence[Load],
     paths = [file.path for file in files]
     options: dict[str, Any] = {"sync": True} if source.sync else {"file_order": "given", "decode": source.decode}
     token = SourceToken.of(source.identity, listing.build_entries(batch), require_unchanged)
-    token = replace(token, paths=tuple(f"{source.directory.rstrip('/')}/{load.delivery.name}" for load in batch))
-    token = replace(token, repeats_file=batch[0].completes is not None, day=batch[0].day)
-    if records_times(topic.config):
-        dated = zip(token.paths, batch, strict=True)
-        token = replace(token, times=tuple(read_dump_time([path], load.day) for path, load in dated))
+    parts = tuple(_describe_part(source, load, is_dated=records_times(topic.config)) for load in batch)
+    token = replace(token, parts=parts, repeats_file=batch[0].completes is not None, day=batch[0].day)
     if batch[0].is_correction or batch[0].placement:
         placement = batch[0].placement
         if placement is not None:
@@ -403,3 +400,8 @@ def append_batch(topic: Topic, source: DirectorySettings, batch: Sequence[Load],
             **options,
             **source.mapping.arguments(),
         )
+
+
+def _describe_part(source: DirectorySettings, load: Load, *, is_dated: bool) -> ledger.InputPart:
+    path = f"{source.directory.rstrip('/')}/{load.delivery.name}"
+    return ledger.InputPart(path, read_dump_time([path], load.day) if is_dated else None)

@@ -118,7 +118,7 @@ class _Loader:
         warned = self._warned | {plan.warns_of} if plan.warns_of else self._warned
         token = build_token(source, self._position, self.consumed, plan.versions, warned=warned)
         if records.rows is None:
-            result = try_record(self._topic, replace(token, paths=(), own_tokens=()), self._position.epoch)
+            result = try_record(self._topic, replace(token, parts=()), self._position.epoch)
         elif records.is_final:
             plain = replace(source, transform=None, mapping=RowMapping())
             rows = name_versions(records.rows, plain, plan.versions, ())

@@ -10,7 +10,7 @@ from typing import TYPE_CHECKING
 from lakelog.ingest.files.file_order import RANK_FORMAT
 from lakelog.ingest.inputs.tabular import SRC, UNORDERED
 from lakelog.ingest.inputs.unordered import assign_blocks
-from lakelog.log.ledger import LedgerEntry, SourceToken
+from lakelog.log.ledger import InputPart, LedgerEntry, SourceToken
 from lakelog.log.source_positions import TableVersion
 from lakelog.model.config import LONG_MAX
 from lakelog.model.records import as_datetime
@@ -34,12 +34,10 @@ class VersionsToken(SourceToken):
     Two processes that start from the same position therefore conflict, however they group the versions.
     """
 
-    own_tokens: tuple[str, ...] = ()
-
     @property
     def deliveries(self) -> dict[str, str]:
         """The token that each version has in an append of its own."""
-        return dict(zip(self.paths, self.own_tokens, strict=True))
+        return {part.path: part.token for part in self.parts}
 
     def mark_empty(self, filled: Collection[str | None]) -> SourceToken:
         """Return the token unchanged, because a position is the same with or without records."""
@@ -70,14 +68,16 @@ def build_token(
         label=label,
     )
     entry = LedgerEntry(singles[0].name, 0, table_id, more=reached.encode())
-    return VersionsToken(
-        SourceToken.of(source.identity, singles).text,
-        source=source.identity,
-        entries=(entry,),
-        paths=tuple(map(source.name_version, versions)),
-        times=tuple(as_datetime(position.commits[version].ms) for version in versions),
-        own_tokens=tuple(SourceToken.of(source.identity, [single]).text for single in singles),
+    parts = tuple(
+        InputPart(
+            path=source.name_version(version),
+            time=as_datetime(position.commits[version].ms),
+            token=SourceToken.of(source.identity, [single]).text,
+        )
+        for version, single in zip(versions, singles, strict=True)
     )
+    text = SourceToken.of(source.identity, singles).text
+    return VersionsToken(text, source=source.identity, entries=(entry,), parts=parts)
 
 
 def _count_written(source: TableSettings, commit: Commit) -> int:
