@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import base64
 import json
+import re
 import uuid
 from collections.abc import Sequence
 from datetime import timedelta
@@ -25,6 +26,12 @@ NUMBER_TAGS = ("$numberInt", "$numberLong", "$numberDouble", "$numberDecimal")
 UUID_SUBTYPE = 4
 # A cluster time is a second and the number of an operation within it.
 OPERATION_BITS = 30
+# Below its second, a position from the wall clock has the millisecond, and then this many bits for that number.
+WALL_OPERATION_BITS = 20
+# The first release of Debezium in which source.ts_ms is the server's wall time.
+WALL_TIME_RELEASE = (3, 4)
+# The cluster time starts a new second within this many milliseconds of the wall clock.
+CLOCK_SKEW_MS = 100
 
 
 class MongoDbFormat(ToolFormat):
@@ -55,10 +62,8 @@ class MongoDbFormat(ToolFormat):
         source = self.require_object(message.get("source"), "source")
         table = self.find_table(source.get("db"), None, source.get("collection"))
         event = ChangeEvent(operation, table, key=self._read_key(key), timestamp=message.get("ts_ms"))
-        millis = event.changed_at = source.get("ts_ms")
-        count = source.get("ord")
-        if type(millis) is int and type(count) is int and millis > 0 and count >= 0:
-            event.position = self.parse_position(millis // 1000 << OPERATION_BITS | min(count, 2**OPERATION_BITS - 1))
+        event.changed_at = source.get("ts_ms")
+        event.position = self.parse_position(_read_position(source))
         side = "before" if operation is DELETE else "after"
         if message.get(side) is not None:
             event.row = self._name_id(self.require_object(self._parse(message[side], side), side))
@@ -129,6 +134,32 @@ class MongoDbFormat(ToolFormat):
             return json.loads(text, object_hook=unwrap, parse_float=Decimal, parse_constant=str)
         except (ValueError, TypeError, KeyError, ArithmeticError):
             raise InvalidMessage(f"value: {field} is not MongoDB Extended JSON text") from None
+
+
+def _read_position(source: dict[str, Any]) -> int | None:
+    """Read the rank of a change. It always starts with the second, so the ranks of all Debezium releases compare.
+
+    ``ord`` counts within the cluster time's second, which newer releases do not send. Their ``ts_ms`` orders the
+    changes of a document by itself. ``ord`` then breaks ties, except where it may have restarted within the
+    millisecond. There the order of arrival decides.
+    """
+    millis = source.get("ts_ms")
+    count = source.get("ord")
+    if type(millis) is not int or type(count) is not int or millis <= 0 or count < 0:
+        return None
+    second, fraction = divmod(millis, 1000)
+    if not fraction and not _has_wall_time(source):
+        return second << OPERATION_BITS | min(count, 2**OPERATION_BITS - 1)
+    may_restart = not CLOCK_SKEW_MS <= fraction < 1000 - CLOCK_SKEW_MS
+    place = 0 if may_restart else min(count, 2**WALL_OPERATION_BITS - 1)
+    return second << OPERATION_BITS | fraction << WALL_OPERATION_BITS | place
+
+
+def _has_wall_time(source: dict[str, Any]) -> bool:
+    """Return whether a ``ts_ms`` of whole seconds is a wall time. Before 6.0, MongoDB reports none."""
+    release = re.match(r"(\d{1,9})\.(\d{1,9})", str(source.get("version")))
+    is_recent = release is not None and (int(release[1]), int(release[2])) >= WALL_TIME_RELEASE
+    return is_recent and source.get("wallTime") == source["ts_ms"]
 
 
 def _unwrap(node: dict[str, Any]) -> Any:
