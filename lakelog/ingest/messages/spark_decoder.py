@@ -27,7 +27,7 @@ from lakelog.model.spark_functions import F
 from lakelog.storage import frames, tables
 
 if TYPE_CHECKING:
-    from pyspark.sql import DataFrame, Row
+    from pyspark.sql import Column, DataFrame, Row
 
 # The aggregates from which `list_progress` reads the progress of a group of records.
 PROGRESS_SQL = (
@@ -97,7 +97,8 @@ def decode_messages(
         F.concat(F.lit("INVALID_RECORD\t"), "problem"), find_timestamp_problem(F.expr("string(NULL)"), ms)
     )
     read_at = "kafka_ms" if "timestamp.field" in settings else "ms"
-    rows = decoded.withColumns({"timestamp": from_ms(ms), "problem": problem}).selectExpr(
+    columns = {"timestamp": from_ms(ms), "problem": problem, **_limit_source_times(read_at)}
+    rows = decoded.withColumns(columns).selectExpr(
         *("src", "block", "line", "key", "value", "timestamp", "problem", "raw", "event", "notices", "unavailable"),
         *("origin", "position", "committed_at"),
         f"changed_at * 1000 AS {CHANGED_AT}",
@@ -146,6 +147,19 @@ def decode_messages(
         events=frozenset(events if form.has_changes else ()),
         changes=_summarize_origins(groups, options) if form.has_changes else None,
     )
+
+
+def _limit_source_times(read_at: str) -> dict[str, Column]:
+    """Date no change after its message, whose time is in the column ``read_at``, or else is Kafka's.
+
+    A streamed change keeps its ``committed_at``, which is only compared with other times of the source's clock.
+    """
+    sent_at = f"coalesce({read_at}, kafka_ms)"
+    is_snapshot = f"event IN ('{SNAPSHOT}', '{SNAPSHOT_END}')"
+    return {
+        "changed_at": F.expr(f"if({sent_at} BETWEEN 1 AND changed_at, {sent_at}, changed_at)"),
+        "committed_at": F.expr(f"if({is_snapshot} AND {sent_at} BETWEEN 1 AND committed_at, {sent_at}, committed_at)"),
+    }
 
 
 def _summarize(rows: DataFrame) -> list[Row]:

@@ -193,3 +193,18 @@ def test_topic_key_may_have_columns_that_the_table_lacks():
     messages = [{"key": {"id": 1}, "value": postgresql(op, van(1, "A"), 9)} for op in "cd"]
     records = decode_lines(messages, {"id": "long", "region": "string"}, VALUE)
     assert summarize(records) == [("change", 1, None), ("delete", 1, None)]
+
+
+@pytest.mark.parametrize("hours", [13, 0, -5])
+@pytest.mark.parametrize("is_flattened", [False, True])
+def test_snapshot_row_is_not_dated_after_its_message(hours, is_flattened):
+    message = mysql("r", van(1, "A"), 100)
+    sent_at = message["ts_ms"]
+    message["source"]["ts_ms"] = read_at = sent_at + hours * 3_600_000
+    if is_flattened:
+        message = {**van(1, "A"), "__op": "r", "__ts_ms": sent_at, "__source_ts_ms": read_at}
+    (record,) = decode_lines([message], KEY, VALUE)
+    (by_field,) = decode_lines(
+        [message], KEY, VALUE, {"timestamp.field": "__source_ts_ms" if is_flattened else "source.ts_ms"}
+    )
+    assert record["changed_at"] == record["committed_at"] == by_field["ms"] == min(sent_at, read_at)

@@ -5,7 +5,7 @@ import pytest
 from lakelog import InvalidRequest
 from lakelog.log import origins
 from tests.ingest.debezium.captures import CONCURRENT
-from tests.ingest.debezium.streams import append, create_vans, mysql, postgresql, read_rows, van, write_lines
+from tests.ingest.debezium.streams import START_MS, append, create_vans, mysql, postgresql, read_rows, van, write_lines
 
 DEPOT = [
     mysql("c", van(1, "Van Alpha"), 100),
@@ -231,3 +231,20 @@ def test_early_truncate_is_remembered_under_a_key_of_times_and_bytes(lake, tmp_p
     after = mysql("c", {**key, "day": 2, "name": "after"}, 300)
     append(topic, tmp_path, before, after, options=TRUNCATE)
     assert read_rows(topic, "name") == [("after",)]
+
+
+@pytest.mark.long
+def test_no_change_is_dated_after_its_message(lake, tmp_path):
+    def shift(event, hours):
+        event["source"]["ts_ms"] += hours * 3_600_000
+        return event
+
+    topic = create_vans(lake, **{"history.keep": "true", "history.time": "true"})
+    snapshot = [shift(mysql("r", van(key, "Old"), 100, server_id=0), 13) for key in (1, 2)]
+    # Only Kafka dates this message.
+    snapshot[1] = {"key": {"id": 2}, "timestamp": snapshot[1].pop("ts_ms"), "value": snapshot[1]}
+    assert append(topic, tmp_path, *snapshot, mysql("u", van(1, "New"), 200, second=60)) == ""
+    assert append(topic, tmp_path, shift(mysql("u", van(2, "New"), 300, second=120), 1)) == ""
+    assert read_rows(topic) == [(1, "New"), (2, "New")]
+    starts = topic.history(fresh=True).selectExpr("id", "name", f"unix_millis(_valid_from) - {START_MS}").collect()
+    assert sorted(map(tuple, starts)) == [(1, "New", 60_000), (1, "Old", 5), (2, "New", 120_005), (2, "Old", 5)]

@@ -73,6 +73,20 @@ def restore_envelope(row: dict[str, Any], keep: Collection[str] = ()) -> dict[st
     return {**row, "op": op, "before": before, "after": after, "source": source, "ts_ms": row.get("__ts_ms")}
 
 
+def correct_snapshot_time(envelope: dict[str, Any]) -> dict[str, Any]:
+    """Return the envelope of a snapshot row, with a ``source.ts_ms`` that is not after the message's own time.
+
+    MySQL's connector reads that time from the server in one time zone, and interprets it in another.
+    """
+    source = envelope["source"]
+    read_at = source.get("ts_ms")
+    sent_at = envelope.get("ts_ms")
+    if type(read_at) is not int or type(sent_at) is not int or read_at <= sent_at:
+        return envelope
+    flattened = {"__source_ts_ms": sent_at} if "__source_ts_ms" in envelope else {}
+    return {**envelope, **flattened, "source": {**source, "ts_ms": sent_at}}
+
+
 def find_row_schema(schema: Schema, *, flattened: bool) -> Schema:
     """Return the schema of the row, given that of an envelope or of a flattened row."""
     after = index_fields(schema).get("after", {})

@@ -86,6 +86,9 @@ class DebeziumFormat(MessageFormat):
             return (_read_other_operation(op),)
         if type(source) is not dict:
             source = NO_SOURCE
+        elif operation == SNAPSHOT:
+            envelope = envelopes.correct_snapshot_time(envelope)
+            source = envelope["source"]
         if schema is not self._schema:
             self._switch_schema(schema, flattened=flattened)
         names = source.get("table"), source.get("schema"), source.get("db"), source.get("name"), source.get("server_id")
