@@ -34,8 +34,14 @@ DATES = [
 ]
 UNIQUE_ID = re.compile(r"[0-9a-f]{8}(?:-[0-9a-f]{4}){3}-[0-9a-f]{12}|(?=[0-9]*[a-f])[0-9a-f]{20,}")
 TWELVE_HOUR_TIME = re.compile(rf"@(?:{GAP}|a?t)*(1[0-2]|0?[1-9])((?:[-_.: ]?[0-5]\d){{0,2}}){GAP}?([ap])m(?![a-z])")
+# Seconds since 1970, or their thousandths, millionths or billionths, as in Airbyte's 2025_06_22_1750557600000_0.csv.
+EPOCH = re.compile(r"(?<!\d)\d{10}(?:\d{3}){0,3}(?!\d)")
 # Hours and minutes after the date, and optionally seconds. A single number is more likely that of a part.
-CLOCK_TIME = re.compile(rf"@(?:{GAP}|t)?([01]\d|2[0-3])[-_.:]?([0-5]\d)(?:[-_.:]?([0-5]\d)\d*)?(?!\d)")
+CLOCK_TIME = re.compile(
+    rf"@(?!{GAP}{EPOCH.pattern})(?:{GAP}|t)?([01]\d|2[0-3])[-_.:]?([0-5]\d)(?:[-_.:]?([0-5]\d)\d*)?(?!\d)"
+)
+# A date lasts from this many seconds before its noon in UTC until as many after it, in one time zone or another.
+DATE_REACH_SECONDS = (12 + 14) * 3600
 # A file's name with the folders above it that consist of numbers, such as 2026/05/06 or day=2026-05-06.
 OWN_NAME = re.compile(r"(?:^|/)((?:(?:\w+=)?\d[-\d_.:T]*/)*[^/]+)/?$")
 
@@ -79,9 +85,20 @@ def read_dump_time(paths: Sequence[str], day: datetime.date | None = None) -> da
     if len(days) != 1:
         return None
     clocks = {match.groups("0") for name in names if (match := CLOCK_TIME.search(name.rest))}
+    midnight = datetime.datetime.combine(days.pop(), datetime.time(), datetime.timezone.utc)
     # Numbers that differ between the files count the parts.
-    hour, minute, second = map(int, clocks.pop()) if len(clocks) == 1 else (0, 0, 0)
-    return datetime.datetime.combine(days.pop(), datetime.time(hour, minute, second), datetime.timezone.utc)
+    if len(clocks) != 1:
+        return _read_epoch(names, midnight) or midnight
+    hour, minute, second = map(int, clocks.pop())
+    return midnight.replace(hour=hour, minute=minute, second=second)
+
+
+def _read_epoch(names: Sequence[DatedName], midnight: datetime.datetime) -> datetime.datetime | None:
+    """Return the earliest `EPOCH` that falls on the names' date in some time zone. Any other number is an id."""
+    noon = midnight.replace(hour=12).timestamp()
+    numbers = [int(digits[:10]) for name in names for digits in EPOCH.findall(name.rest)]
+    seconds = [number for number in numbers if abs(number - noon) <= DATE_REACH_SECONDS]
+    return datetime.datetime.fromtimestamp(min(seconds), datetime.timezone.utc) if seconds else None
 
 
 def read_dump_times(dumps: Sequence[Sequence[str]], names: Sequence[str] = ()) -> list[datetime.datetime | None]:
