@@ -15,6 +15,9 @@ METADATA = "_metadata"
 METADATA_FIELDS = {"file_name": "name", "file_path": "path", "file_modification_time": "time"}
 # How Spark and PySpark report a missing ``_metadata`` or one of its fields.
 MISSING_METADATA = re.compile(r"(?:name|Attribute|attribute) [`']_metadata[`'](?:\.`(\w+)`)?")
+# How PySpark reports that a Python worker has asked for a session, or that a UDF holds one.
+SESSION_ON_WORKER = re.compile(r"CONTEXT_ONLY_VALID_ON_DRIVER|SESSION_OR_CONTEXT_NOT_EXISTS|NO_ACTIVE_\w*SESSION")
+UNKNOWN_FUNCTION = "[UNRESOLVED_ROUTINE]"
 
 
 def spell_definition(function: Any, name: str) -> str:
@@ -43,6 +46,19 @@ def advise_on_failure(error: BaseException, function: Any) -> str | None:
         )
     if found := MISSING_METADATA.search(str(error)):
         return advise_on_file_name(function, METADATA_FIELDS.get(found[1], "name"))
+    return advise_on_session(error, function)
+
+
+def advise_on_session(error: BaseException, function: Any) -> str | None:
+    """Return the fix for an error that comes from using the session outside the function, as to register a UDF."""
+    registration = f"`{spell_definition(function, SPARK)}` and in it `spark.udf.register(...)`"
+    if SESSION_ON_WORKER.search(str(error)):
+        return (
+            "Executors have no session, so neither a UDF nor the top of its module can use one. Move that code into the"
+            f" function. To register a UDF for SQL, write {registration}."
+        )
+    if UNKNOWN_FUNCTION in str(error):
+        return f"Correct the name. If it is your own UDF, register it inside the function: write {registration}."
     return None
 
 

@@ -16,14 +16,14 @@ from lakelog.ingest.transforms.failures import reject_result, translate_code_err
 from lakelog.ingest.transforms.importing import load_function
 from lakelog.model import limits
 from lakelog.model.names import quote_literal
-from lakelog.model.transform import DELIVERY, POSITION, Describe, Transform
+from lakelog.model.transform import DELIVERY, POSITION, Describe, Function, Transform
 from lakelog.storage import frames, own_session
 from lakelog.storage.location import is_connect_session
 from lakelog.storage.session_state import get_user_session
 from lakelog.storage.workarounds.frame_transfer import move_frame, pin_frame
 
 if TYPE_CHECKING:
-    from pyspark.sql import DataFrame
+    from pyspark.sql import DataFrame, SparkSession
 
 # Each delivery is picked from the rows of its group. A group is divided into `PARTS` if that would scan more rows.
 MAX_SCANNED_ROWS = 5_000_000
@@ -35,7 +35,7 @@ REQUIRED_COLUMNS = {POSITION: "keeps the messages in order", "_tombstone": "mark
 def call_once(transform: Transform, rows: DataFrame, name: str | None, describe: Describe) -> DataFrame:
     """Return the function's result for one delivery, which Spark has yet to compute."""
     given = _hand_to_user(rows)
-    with load_function(transform) as function:
+    with _load_in_session(transform, given.sparkSession) as function:
         result = _call(transform, BoundFunction(transform, function), given, name, describe)
     _check_columns(transform, rows, result)
     return move_frame(result, rows.sparkSession)
@@ -50,7 +50,7 @@ def call_on_each(
         MustSplit: The results have different columns, and ``may_split`` is set.
     """
     given = dict(_separate(rows, sizes))
-    with load_function(transform) as function:
+    with _load_in_session(transform, next(iter(given.values())).sparkSession) as function:
         bound = BoundFunction(transform, function)
         results = {name: _call(transform, bound, given[name], name, describe) for name in given}
     first = next(iter(results.values()))
@@ -61,6 +61,15 @@ def call_on_each(
     with translate_code_errors(transform):
         named = [result.selectExpr("*", f"{quote_literal(name)} AS {SRC}") for name, result in results.items()]
         return move_frame(_combine(named), rows.sparkSession)
+
+
+@contextlib.contextmanager
+def _load_in_session(transform: Transform, spark: SparkSession) -> Iterator[Function]:
+    """Import the function while the session of its rows is active. Its module may register a UDF there, only once."""
+    with contextlib.ExitStack() as cleanup:
+        with own_session.leave_scope(), frames.activate_session(spark):
+            function = cleanup.enter_context(load_function(transform))
+        yield function
 
 
 def _separate(rows: DataFrame, sizes: Mapping[str, int]) -> Iterator[tuple[str, DataFrame]]:

@@ -13,7 +13,7 @@ from typing import Any
 
 from lakelog.errors import NOTHING_WRITTEN, InvalidRequest, LakelogError
 from lakelog.ingest.files.file_order import format_file_path
-from lakelog.ingest.transforms.advice import advise_on_failure
+from lakelog.ingest.transforms.advice import advise_on_failure, advise_on_session
 from lakelog.model.transform import Transform
 from lakelog.storage import tables
 from lakelog.storage.errors import summarize_error, translate_python_mismatch
@@ -60,7 +60,9 @@ def translate_evaluation_errors(transform: Transform, delivery: str | None) -> I
     except Exception as error:
         if is_lost(error) or not (WORKER_FRAME.search(str(error)) or QUERY_ERROR.search(str(error))):
             raise
-        raise translate_python_mismatch(error) or _build_error(transform, error, delivery) from error
+        function = None if isinstance(transform.function, str) else transform.function
+        fix = advise_on_session(error, function)
+        raise translate_python_mismatch(error) or _build_error(transform, error, delivery, fix) from error
 
 
 def is_installed(path: str) -> bool:

@@ -46,12 +46,12 @@ def load_function(transform: Transform) -> Iterator[Function]:
         function = transform.function
         module = function.partition(":")[0] if isinstance(function, str) else unwrap_function(function).__module__
         # Importing the module may already pickle a UDF.
-        cleanup.enter_context(attach_files(functools.partial(_collect_own_files, transform, module)))
+        collect = functools.partial(_collect_own_files, transform, module)
+        cleanup.enter_context(attach_files(collect, functools.partial(_pickle_by_value, transform, module)))
         if isinstance(function, str):
             cleanup.enter_context(_search_first(transform.folder))
             function = _find_function(transform, _import_module(transform, module), function.partition(":")[2])
-        if root := _find_own_root(transform, module):
-            cleanup.enter_context(_pickle_by_value(root))
+        cleanup.enter_context(_pickle_by_value(transform, module))
         yield function
 
 
@@ -129,19 +129,20 @@ def _collect_own_files(transform: Transform, module: str, pickled: bytes) -> dic
 
 
 @contextlib.contextmanager
-def _pickle_by_value(root: str) -> Iterator[None]:
+def _pickle_by_value(transform: Transform, own_module: str) -> Iterator[None]:
     """Spare executors the import of a folder's modules where that is possible, because one may start a session.
 
     They need the files for the rest, such as a function under ``lru_cache`` or an import inside a UDF.
     """
     from pyspark import cloudpickle
 
+    root = _find_own_root(transform, own_module)
     pickler: Any = cloudpickle.cloudpickle
     skipped = {"lakelog", "__main__", *pickler.list_registry_pickle_by_value()}
     modules = [
         module
         for name, module in sys.modules.copy().items()
-        if "." not in name and name not in skipped and find_root(name) == root and module.__name__ == name
+        if root and "." not in name and name not in skipped and find_root(name) == root and module.__name__ == name
     ]
     with contextlib.ExitStack() as cleanup:
         for module in modules:

@@ -42,10 +42,14 @@ class _Parcel:
 
 
 @contextlib.contextmanager
-def attach_files(collect_files: Callable[[bytes], Mapping[str, ModuleFile]]) -> Iterator[None]:
+def attach_files(
+    collect_files: Callable[[bytes], Mapping[str, ModuleFile]],
+    while_pickling: Callable[[], contextlib.AbstractContextManager[None]],
+) -> Iterator[None]:
     """Give each UDF that is pickled in a block the modules that ``collect_files`` finds for its pickle.
 
-    This applies to all threads, so two blocks must not overlap unless one contains the other.
+    Each is pickled inside ``while_pickling``. This applies to all threads, so two blocks must not overlap unless one
+    contains the other.
     """
     from pyspark import cloudpickle
     from pyspark.serializers import CloudPickleSerializer
@@ -54,7 +58,8 @@ def attach_files(collect_files: Callable[[bytes], Mapping[str, ModuleFile]]) -> 
     original = serializer.dumps
 
     def dumps(self: Any, value: object) -> Any:
-        pickled = original(self, value)
+        with while_pickling():
+            pickled = original(self, value)
         files = collect_files(pickled)
         return original(self, _Parcel(files, pickled)) if files else pickled
 

@@ -76,3 +76,21 @@ def test_only_the_imported_files_are_sent(tmp_path):
     for name, text in files.items():
         write(tmp_path / name, text)
     assert sorted(collect_files(str(tmp_path), pickle.dumps(["lookups", "absent"]))) == ["lookups", "rates"]
+
+
+def test_udf_that_is_pickled_while_its_module_is_imported_needs_no_import(tmp_path):
+    module = """
+        from lakelog import Delivery
+        from pyspark.serializers import CloudPickleSerializer
+
+        def double():
+            return 2
+
+        PICKLED = CloudPickleSerializer().dumps(double)
+
+        def udf():
+            return PICKLED
+    """
+    write(tmp_path / "job" / "silver.py", module)
+    with load_function(Transform("silver:udf", str(tmp_path / "job"))) as function:
+        assert run_worker(tmp_path / "worker", function()) == [2]
