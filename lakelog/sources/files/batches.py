@@ -16,7 +16,7 @@ from lakelog.ingest.files.tasks import decompress, get_codec
 from lakelog.ingest.inputs.opening import FileOptions, build_csv_settings, detect_format
 from lakelog.ingest.inputs.tabular import flatten_types
 from lakelog.ingest.sharing import FileIndex
-from lakelog.sources.files.contents import Contents
+from lakelog.sources.files.contents import THREADS, Contents
 from lakelog.sources.files.file_rows import open_unpacked
 from lakelog.sources.files.listing import MAX_HEADER_BYTES, File
 from lakelog.sources.files.plan import Load
@@ -34,6 +34,8 @@ BATCH_BYTES = 256 << 20
 BATCH_CORES = 4
 # The statement that commits an append lists its files, so their number is limited on any cluster.
 MAX_BATCH_FILES = 2000
+# The files that are fingerprinted together. A run that stops early has read at most this many in vain.
+READ_AHEAD_FILES = 4 * THREADS
 
 
 class BatchLimit:
@@ -70,7 +72,9 @@ def group_loads(
     batch: list[Load] = []
     files: list[File] = []
     batch_key: object = None
-    for load in loads:
+    for index, load in enumerate(loads):
+        if index % READ_AHEAD_FILES == 0:
+            contents.read_ahead([later.delivery.files[0] for later in loads[index : index + READ_AHEAD_FILES]])
         file = load.delivery.files[0]
         key = _find_batch_key(file, options, settings, contents) if load.is_ordinary else None
         if key is not None and (unpacked := contents.hash_unpacked(file)):

@@ -2,14 +2,25 @@
 
 from __future__ import annotations
 
+import contextlib
+import contextvars
 import functools
+import os
+from collections.abc import Callable, Sequence
+from concurrent.futures import ThreadPoolExecutor
 
+from lakelog.errors import LakelogError
 from lakelog.ingest.files.tasks import get_codec
 from lakelog.log.ledger import LedgerEntry, Unpacked
 from lakelog.sources.files.listing import File, fingerprint_file, hash_unpacked
+from lakelog.storage import input_access, offered_session
 
 # The number of files whose first bytes stay in memory.
 MAX_HEADS = 2000
+# Reading, unpacking and hashing release Python's lock, and a thread that waits for an object store needs no core.
+THREADS = min(2 * (os.cpu_count() or 1), 32)
+# Below this many bytes, starting threads takes longer than it saves.
+MIN_PARALLEL_BYTES = 1 << 20
 
 
 class Contents:
@@ -18,6 +29,29 @@ class Contents:
     def __init__(self) -> None:
         self._fingerprint = functools.lru_cache(MAX_HEADS)(fingerprint_file)
         self._hash_unpacked = functools.cache(hash_unpacked)
+
+    def read_ahead(self, files: Sequence[File], *, only_unpacked: bool = False) -> None:
+        """Compute in parallel the digests that are about to be asked for.
+
+        A file that needs Spark or cannot be read is left to the call that asks, which reports errors in their order.
+        """
+        tasks: list[tuple[Callable[[File], object], File]] = [
+            (self._hash_unpacked, file) for file in files if get_codec(file.name)
+        ]
+        if not only_unpacked:
+            tasks += [(self._fingerprint, file) for file in files[:MAX_HEADS]]
+        if len(tasks) < 2 or sum(file.size for _, file in tasks) < MIN_PARALLEL_BYTES:
+            return
+        spark = offered_session.get_running()
+        if spark is not None and not input_access.can_open_directly(spark, tasks[0][1].path):
+            return
+        pool = ThreadPoolExecutor(THREADS, thread_name_prefix="lakelog-hash")
+        try:
+            calls = [functools.partial(_read_directly, read, file) for read, file in tasks]
+            for future in [pool.submit(contextvars.copy_context().run, call) for call in calls]:
+                future.result()
+        finally:
+            pool.shutdown(wait=False, cancel_futures=True)
 
     def hash(self, file: File) -> str:
         """Return the digest of a file's bytes."""
@@ -46,3 +80,8 @@ class Contents:
             unpacked=self.hash_unpacked(file),
             dump="" if delivery == file.name else delivery,
         )
+
+
+def _read_directly(read: Callable[[File], object], file: File) -> None:
+    with offered_session.offer_session(None), contextlib.suppress(LakelogError):
+        read(file)

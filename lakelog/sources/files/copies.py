@@ -50,6 +50,7 @@ class Originals:
         self._contents = contents
         self._are_dumps = are_dumps
         self._sizes = Counter(entry.unpacked.size if entry.unpacked else entry.size for entry in loaded)
+        contents.read_ahead(new, only_unpacked=True)
         for file in new:
             unpacked = contents.hash_unpacked(file)
             self._sizes[unpacked.size if unpacked else file.size] += 1

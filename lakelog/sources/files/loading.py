@@ -75,6 +75,7 @@ class Listing:
 
     def build_entries(self, batch: Sequence[Load]) -> list[LedgerEntry]:
         """Describe the files of a batch for the ledger."""
+        self.contents.read_ahead([file for load in batch for file in load.delivery.files])
         return [
             self.contents.build_entry(file, load.delivery.name, self.plan.revisions.get(file.name, 0))
             for load in batch

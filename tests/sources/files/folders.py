@@ -41,6 +41,9 @@ class Folder(Contents):
     def list_files(self):
         return [File(name, name, len(content), time * 10**9) for name, (content, time) in sorted(self.files.items())]
 
+    def read_ahead(self, files, *, only_unpacked=False):
+        """These files are in memory already."""
+
     def hash(self, file):
         return self.hash_start(file, file.size)
 
