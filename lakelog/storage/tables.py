@@ -49,6 +49,7 @@ if TYPE_CHECKING:
 
 # The highest possible table version.
 MAX_VERSION = 2**63 - 1
+REPARTITION_BEFORE_WRITE = "spark.databricks.delta.merge.repartitionBeforeWrite.enabled"
 # These take the place of the session's defaults for new tables.
 DEFAULT_PROPERTIES = {
     # Leases, snapshot names and guards rely on serializable commits. Databricks defaults to WriteSerializable.
@@ -297,7 +298,7 @@ def merge(
     *,
     on: str,
     clauses: str,
-    scatter: bool = True,
+    scatter: bool | None = None,
     adaptive: bool = False,
     user_metadata: str | None = None,
     conf: Mapping[str, str] | None = None,
@@ -311,6 +312,7 @@ def merge(
         on: The join condition, including literal partition values of ``t``.
         clauses: The WHEN clauses.
         scatter: Repartition by the table's partition columns before writing. Unnecessary for a single partition.
+            None leaves that to the session, as befits a table that the user has partitioned.
         adaptive: Keep adaptive execution on, for a MERGE that joins a large target.
         user_metadata: The commit metadata, set on the session while the statement runs.
         conf: Other session settings for this statement.
@@ -339,7 +341,7 @@ def _run_merge(
     *,
     on: str,
     clauses: str,
-    scatter: bool,
+    scatter: bool | None,
     adaptive: bool,
     conf: Mapping[str, str] | None,
 ) -> bool:
@@ -347,7 +349,7 @@ def _run_merge(
     spark = source.sparkSession
     settings = {
         "spark.databricks.delta.merge.materializeSource": "none",
-        "spark.databricks.delta.merge.repartitionBeforeWrite.enabled": str(scatter).lower(),
+        **({} if scatter is None else {REPARTITION_BEFORE_WRITE: str(scatter).lower()}),
         # A full outer join cannot broadcast. Hashing a small source avoids sorting the target.
         "spark.sql.adaptive.maxShuffledHashJoinLocalMapThreshold": "64MB",
         **build_tag_conf(tag),
