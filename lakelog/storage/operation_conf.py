@@ -118,8 +118,12 @@ LASTING_SETTINGS = frozenset(
 # A native engine shows among the plugins, by a word in its class name. Each has a setting that turns it off.
 PLUGIN_SETTINGS = ("spark.plugins", "spark.sql.extensions")
 NATIVE_PLUGINS = {"comet": "spark.comet.enabled", "gluten": "spark.gluten.enabled"}
-# Photon and Fabric's engine have only a setting that turns them on.
-NATIVE_ENGINE_FLAGS = ("spark.databricks.photon.enabled", "spark.native.enabled")
+# Photon and Fabric's engine show only in these settings, with these values. Most Photon clusters have just the tag.
+NATIVE_ENGINE_FLAGS = {
+    "spark.databricks.clusterUsageTags.runtimeEngine": "photon",
+    "spark.databricks.photon.enabled": "true",
+    "spark.native.enabled": "true",
+}
 # An operation reads these together with the others, which saves a request for each.
 STATEMENT_SETTINGS = (
     *PLUGIN_SETTINGS,

@@ -85,11 +85,20 @@ def test_plain_rules_out_the_cheaper_plans_even_if_forced(settings):
         ("spark.plugins", "org.apache.gluten.GlutenPlugin", True),
         ("spark.databricks.photon.enabled", "true", True),
         ("spark.databricks.photon.enabled", "false", False),
+        ("spark.databricks.clusterUsageTags.runtimeEngine", "PHOTON", True),
+        ("spark.databricks.clusterUsageTags.runtimeEngine", "STANDARD", False),
         ("spark.sql.extensions", "io.delta.sql.DeltaSparkSessionExtension", False),
     ],
 )
 def test_a_native_engine_gets_no_large_literal(settings, name, value, is_native):
     settings[name] = value
+    avoided = {plan for plan in Plan if not plans.choose(fake_log(), plan)}
+    assert avoided == (plans.LARGE_LITERAL_PLANS if is_native else set())
+
+
+@pytest.mark.parametrize(("value", "is_native"), [("TRUE", True), ("true", True), ("FALSE", False), ("", False)])
+def test_serverless_compute_has_a_native_engine(settings, monkeypatch, value, is_native):
+    monkeypatch.setenv("IS_SERVERLESS", value)
     avoided = {plan for plan in Plan if not plans.choose(fake_log(), plan)}
     assert avoided == (plans.LARGE_LITERAL_PLANS if is_native else set())
 
