@@ -1,4 +1,4 @@
-"""Append from a topic's sources, merge, snapshot, clean and check, like ``lakelog run``.
+"""Append from a topic's sources, merge, snapshot, check, publish and clean, like ``lakelog run``.
 
 Usage: ``python jobs/run.py --root /data/lake --topic orders``
 """

@@ -57,6 +57,7 @@ def plan(
     merged: Mapping[int, int],
     *,
     starts: Mapping[int, int] | None = None,
+    live_keys: Mapping[int, int] | None = None,
     force: bool,
     max_bytes: int | None,
     now: int,
@@ -67,6 +68,7 @@ def plan(
         rows: the latest table, from `winners`.
         merged: the next offset to merge in each partition. Segments with unmerged records are skipped.
         starts: the log start offsets after retention, if it has not been applied yet.
+        live_keys: the number of live keys in each partition, if the clean may be postponed; see `decide`.
         max_bytes: the limit on dirty bytes; see `apply_byte_limit`.
 
     Cost: two metadata queries, one small Spark job over silver's flags, and a scan of the candidate segments. If a
@@ -79,7 +81,8 @@ def plan(
             logs={index: replace(partition_log, start=starts[index]) for index, partition_log in layout.logs.items()},
         )
     decisions = {
-        index: decide(partition_log, log.config, now=now, force=force) for index, partition_log in layout.logs.items()
+        index: decide(partition_log, log.config, now=now, force=force, live_keys=(live_keys or {}).get(index))
+        for index, partition_log in layout.logs.items()
     }
     decisions = _limit_to_merged(_skip_unreadable(decisions, errors), layout, merged)
     if max_bytes is not None:

@@ -1,4 +1,4 @@
-"""Tell from metadata alone, and so without Spark, until when a clean has nothing to do."""
+"""Tell from metadata alone, and so without Spark, until when a run's clean has nothing to do."""
 
 from __future__ import annotations
 
@@ -10,11 +10,12 @@ from lakelog.compaction.cleaning_plan import CleaningPlan
 from lakelog.compaction.retention import apply_blockers
 from lakelog.compaction.roll import is_old, simulate_roll
 from lakelog.compaction.truncate import LogDependents
+from lakelog.compaction.winners import estimate_live_keys
 from lakelog.metadata import segments
 from lakelog.metadata.control_rows import CONTROL_BUCKET
 from lakelog.metadata.progress import open_silver, read_progress
 from lakelog.metadata.tail import read_log_end
-from lakelog.model.cleaning_policy import PartitionLog, compute_retention_start, decide
+from lakelog.model.cleaning_policy import Decision, PartitionLog, compute_retention_start, decide
 from lakelog.model.results import Cleaned
 from lakelog.model.topic_log import TopicLog
 from lakelog.storage import commit_cache
@@ -33,7 +34,7 @@ class NothingToClean:
 def confirm_nothing_due(
     log: TopicLog, read_dependents: Callable[[], LogDependents], *, now: int, horizon_ms: int
 ) -> NothingToClean | None:
-    """Return the empty plan of a clean that rolls idle segments, or None if that clean may have work.
+    """Return the empty plan of a run's clean, which rolls idle segments and may postpone, or None if it may have work.
 
     Args:
         read_dependents: Reads what can block retention. It is called only if retention would delete something.
@@ -44,9 +45,10 @@ def confirm_nothing_due(
     progress = read_progress(log, silver=silver)
     end = read_log_end(log, pin=True)
     layout, errors = segments.read_available(log, end)
-    if errors or progress.next != end.ends():
+    if errors or any(progress.next[index] > stop for index, stop in end.ends().items()):
         return None
     expiry = _recall_next_expiry(log, silver, progress.version or 0, now)
+    live_keys = estimate_live_keys(progress)
 
     def roll(at: int) -> dict[int, PartitionLog]:
         tails = simulate_roll(end, lambda tail: is_old(tail, config.roll_ms(), at)).tails
@@ -55,8 +57,12 @@ def confirm_nothing_due(
     def find_starts(at: int) -> dict[int, int]:
         return {index: compute_retention_start(partition, config, now=at) for index, partition in roll(at).items()}
 
+    def decide_all(at: int) -> dict[int, Decision]:
+        logs = roll(at).items()
+        return {index: decide(partition, config, now=at, live_keys=live_keys[index]) for index, partition in logs}
+
     def compacts(at: int) -> bool:
-        is_selected = any(decide(partition, config, now=at).selected for partition in roll(at).values())
+        is_selected = any(decision.selected for decision in decide_all(at).values())
         return is_selected or (expiry is not None and expiry <= at)
 
     if compacts(now):
@@ -71,8 +77,10 @@ def confirm_nothing_due(
     wait = bisect_left(
         range(now, now + horizon_ms), True, key=lambda at: compacts(at) or find_starts(at) != end.starts()
     )
-    decisions = {index: decide(partition, config, now=now) for index, partition in roll(now).items()}
-    plan = CleaningPlan(end, replace(layout, logs=roll(now)), decisions, {}, {}, now, {}, {}, end.ends(), {})
+    if progress.next != end.ends():
+        # Another writer has appended since the merge, so the next run has work.
+        wait = 0
+    plan = CleaningPlan(end, replace(layout, logs=roll(now)), decide_all(now), {}, {}, now, {}, {}, end.ends(), {})
     result = plan.to_result(log.name, dry_run=True, starts=end.starts(), retired={}, errors={}, blocked=blocked)
     return NothingToClean(result, now + wait, (end.version, progress.version))
 

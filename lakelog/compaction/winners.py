@@ -28,6 +28,12 @@ def read_winners(log: TopicLog, state: Progress) -> DataFrame:
     return _keep_soft_deletes(log, rows).withColumn("remembered", F.col("control").isNotNull()).select(*COLUMNS)
 
 
+def estimate_live_keys(state: Progress) -> dict[int, int]:
+    """Return each partition's number of live keys, as the merges have counted them. This reads nothing."""
+    counts = {index: control["counts"] for index, control in state.controls.items()}
+    return {index: counted.get("inserted", 0) - counted.get("deleted", 0) for index, counted in counts.items()}
+
+
 def build_is_permanent_sql(log: TopicLog, row: str = "") -> str:
     """Build the condition that a tombstone never gets a delete horizon, because the published table shows its row."""
     return "FALSE" if find_flag(log) is None else build_is_soft_sql(row)

@@ -3,6 +3,9 @@
 The rules are those of Kafka's log cleaner. The cleanable range runs from the first dirty offset to the active segment,
 or to the first dirty segment within ``min.compaction.lag.ms``. A partition is selected if its dirty ratio is high
 enough, a segment has exceeded ``max.compaction.lag.ms``, or the clean is forced.
+
+The dirty ratio says what was never cleaned, not what a clean would remove: a first load is all dirty, and has nothing
+to remove. A run therefore postpones a partition that only its dirty ratio selects; see `_can_wait`.
 """
 
 from __future__ import annotations
@@ -18,6 +21,7 @@ RATIO = "dirty-ratio"
 OVERDUE = "max-compaction-lag"
 NOT_DIRTY = "nothing-dirty"
 BELOW_RATIO = "below-ratio"
+POSTPONED = "postponed"
 OVER_BYTE_LIMIT = "max-bytes"
 NO_COMPACTION = "policy"
 ERROR = "error"
@@ -102,8 +106,15 @@ class Decision:
         return None if self.selected else NOT_SELECTED
 
 
-def decide(log: PartitionLog, config: TopicConfig, *, now: int, force: bool = False) -> Decision:
-    """Decide whether to clean a partition at ``now`` (milliseconds), and how far. ``force`` ignores the dirty ratio."""
+def decide(
+    log: PartitionLog, config: TopicConfig, *, now: int, force: bool = False, live_keys: int | None = None
+) -> Decision:
+    """Decide whether to clean a partition at ``now`` (milliseconds), and how far.
+
+    Args:
+        force: Ignore the dirty ratio.
+        live_keys: The partition's number of live keys, if the clean may be postponed. None keeps Kafka's rules.
+    """
     first = log.first_dirty
     min_lag = config.number("min.compaction.lag.ms")
     dirty = [segment for segment in log.closed if segment.end > first]
@@ -113,22 +124,43 @@ def decide(log: PartitionLog, config: TopicConfig, *, now: int, force: bool = Fa
     clean = sum(segment.weight for segment in log.closed if segment.end <= first)
     delay = _compute_delay(dirty, config.number("max.compaction.lag.ms"), now) if config.cleans_by("compact") else 0
     ratio = cleanable / (clean + cleanable) if clean + cleanable else 0.0
+    is_above_ratio = ratio > config.share("min.cleanable.dirty.ratio")
     if not config.cleans_by("compact"):
         selected = False
         reason = NO_COMPACTION
     elif force:
         selected = True
         reason = FORCED
-    elif ratio > config.share("min.cleanable.dirty.ratio"):
+    elif is_above_ratio and (live_keys is None or not _can_wait(log, config, live_keys=live_keys, now=now)):
         selected = True
         reason = RATIO
     elif delay > 0 and cleanable > 0:
         selected = True
         reason = OVERDUE
+    elif is_above_ratio:
+        selected = False
+        reason = POSTPONED
     else:
         selected = False
         reason = BELOW_RATIO if cleanable else NOT_DIRTY
     return Decision(log.partition, selected, reason, first, to, clean, cleanable, delay, first_recent)
+
+
+def _can_wait(log: PartitionLog, config: TopicConfig, *, live_keys: int, now: int) -> bool:
+    """Return whether a clean would remove so little that it can wait for ``max.compaction.lag.ms``.
+
+    That lag must be finite and must be running for the first dirty segment, or the wait would have no end. A dirty
+    ratio that the user has set keeps its meaning. The default one is applied to the removable records instead.
+    """
+    if config.number("max.compaction.lag.ms") == LONG_MAX or config.is_set("min.cleanable.dirty.ratio"):
+        return False
+    first_ms = next(segment.first_ms for segment in log.closed if segment.end > log.first_dirty)
+    if first_ms is None or not 0 < first_ms <= now:
+        return False
+    records = sum(segment.records for segment in log.segments if segment.end > log.start)
+    # Each live key keeps one record, unless that is among those below the log start.
+    kept = max(0, live_keys - log.start)
+    return records - kept <= records * config.share("min.cleanable.dirty.ratio")
 
 
 def apply_byte_limit(

@@ -134,7 +134,7 @@ def test_run_prints_steps(lake: Lake, tmp_path: Path) -> None:
         for line in re.sub(r"\x1b\[[?\d;]*[A-Za-z]", "", shown).replace("\r", "\n").splitlines()
         if re.match(r"orders: \w+: ", line)
     ]
-    assert [line.split(":")[1].strip() for line in steps] == ["append", "merge", "snapshot", "clean", "check"]
+    assert [line.split(":")[1].strip() for line in steps] == ["append", "merge", "snapshot", "check", "clean"]
 
     write(tmp_path / "in", "b.ndjson", "b")
     ran, out, err = ended(start("", COMMAND, "run", "orders", "--config", str(toml), "--json"))
@@ -143,8 +143,8 @@ def test_run_prints_steps(lake: Lake, tmp_path: Path) -> None:
         "append",
         "merge",
         "snapshot",
-        "clean",
         "check",
+        "clean",
     ]
     ran, out, err = ended(start("", COMMAND, "run", "orders", "--config", str(toml), "--quiet"))
     assert (ran, out, err) == (0, "", "")

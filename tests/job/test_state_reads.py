@@ -106,7 +106,7 @@ def test_later_runs_see_the_restore_and_revert_of_another_process(orders):
     with act_as_another_process():
         orders.topic.restore("first")
     # The restore has withdrawn the file from the ledger, and closed the segment.
-    assert orders.run() == ["append", "merge", "clean", "publish"]
+    assert orders.run() == ["append", "merge", "publish", "clean"]
     assert orders.read_published() == {1: "new", 2: "paid"}
 
     with act_as_another_process():

@@ -29,7 +29,7 @@ def test_a_failed_audit_holds_the_publish_back(lake, tmp_path):
 
     put(customers, k1="good")
     passed = run(lake, "customers")
-    assert [step.step for step in passed.steps][-2:] == ["check", "publish"], passed.error
+    assert [step.step for step in passed.steps][-3:] == ["check", "publish", "clean"], passed.error
     assert (passed.counts["published"], passed.published["state"]) == (2, "current")
     assert read_published(customers)[:2] == [(1, "good"), (2, "b2")]
 

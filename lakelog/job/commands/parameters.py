@@ -86,7 +86,7 @@ def _build_parser() -> Parser:
 
     add_command(
         "run",
-        "Run every step that is due: append from sources, merge, snapshot, clean, check, publish, maintain.",
+        "Run every step that is due: append from sources, merge, snapshot, check, publish, clean, maintain.",
         all="run every topic in lakelog.toml instead of one",
     )
     _add_append_options(add_command("append", "Append new data from sources, or files as one batch. Safe to repeat."))

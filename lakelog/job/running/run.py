@@ -1,7 +1,8 @@
-"""Run a topic's pipeline (append from its sources, merge, snapshot, clean, check, publish, maintain).
+"""Run a topic's pipeline (append from its sources, merge, snapshot, check, publish, clean, maintain).
 
-A run stops at the first failing step, with that error's exit code. A second concurrent run of a topic is rejected or
-waits for the lease. The lease is only advisory: every step is safe to repeat and to run concurrently.
+A run stops at the first failing step, with that error's exit code. After a failed audit or publish, it still cleans.
+A second concurrent run of a topic is rejected or waits for the lease. The lease is only advisory: every step is safe to
+repeat and to run concurrently.
 """
 
 from __future__ import annotations
@@ -11,7 +12,7 @@ import logging
 import time
 import uuid
 from collections import Counter
-from collections.abc import Callable, Iterator, Mapping, Sequence
+from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
 from contextlib import AbstractContextManager
 from dataclasses import dataclass, field, replace
 from os import PathLike
@@ -29,7 +30,7 @@ from lakelog.job.reporting.backlog import find_backlog_after_run
 from lakelog.job.running.engines import Engines
 from lakelog.job.running.paused import run_unless_paused
 from lakelog.job.running.provenance import get_versions, has_versions, hash_configuration, read_topic_state
-from lakelog.job.running.steps import IDLE_STEPS, MAX_IDLE_MS, STEPS, RunContext, StepResult
+from lakelog.job.running.steps import IDLE_STEPS, MAX_IDLE_MS, STEPS, STEPS_AFTER_FAILURE, RunContext, StepResult
 from lakelog.latest.views import find_reader_view
 from lakelog.metadata.progress import read_progress, require_within_log
 from lakelog.metadata.tail import read_log_end
@@ -256,13 +257,11 @@ def build_unstarted(root: str, name: str, error: LakelogError, now: int, run_id:
 def _run_steps(engines: Engines, request: RunRequest, state: _RunState, signals: Signals) -> None:
     """Run the steps in order, and raise the error of the first one that fails."""
     lake = engines.cheapest
-    watcher = request.watcher
-    lease_ms = request.lease_ms
     commit_cache.watch_settings(runs_table.get_runs_table(lake.root))
     work = _open_topic(engines, request, state)
     request.on_open(work.reader)
     state.lease = state.lease or lease.acquire(
-        lake, request.name, request.run, lease_ms=lease_ms, wait_ms=request.wait_ms, on_wait=watcher.waits
+        lake, request.name, request.run, lease_ms=request.lease_ms, wait_ms=request.wait_ms, on_wait=request.watcher.waits
     )
     state.work = work
     work.audited = request.audited
@@ -277,46 +276,68 @@ def _run_steps(engines: Engines, request: RunRequest, state: _RunState, signals:
     if any(end < state.before["merged"][index] for index, end in state.before.get("ends", {}).items()):
         work.inspect(_require_current_log)
     _warn_of_older_latest_table(work, state.before)
-    bad_file: LakelogError | None = None
     if work.is_idle and (findings := work.previous["schedule"].get("cleaning")):
         load_findings(work.reader.log, findings, state.before["bronze"], state.before["silver"])
+    first_error: Exception | None = None
+    allowed: Collection[str] = STEPS
     for step in STEPS:
+        if step not in allowed:
+            continue
         if signals.received is not None:
             raise Interrupted(signals.received)
-        state.step = step
-        is_recalled = work.is_idle and step in IDLE_STEPS
-        run_step = IDLE_STEPS[step] if is_recalled else STEPS[step]
-        start_time = time.monotonic()
-        result: StepResult | None = StepResult(FAILED)
         try:
-            state.lease = lease.renew_if_due(lake, state.lease, lease_ms=lease_ms)
-            renewing = heartbeat.keep_alive(lake, state.lease, lease_ms=lease_ms)
-            with contextlib.nullcontext() if is_recalled else renewing, watcher.during(step) as progress:
-                result = run_unless_paused(run_step, work, _add_lease_renewal(lake, state, progress, lease_ms))
-        except BaseException as error:
-            if signals.session_ended() or not isinstance(error, Exception):
-                result = StepResult(INTERRUPTED)
-            raise
-        finally:
-            if result is not None:
-                # An audit only reads the topic's tables.
-                work.is_idle &= result.outcome in (NOTHING, SKIPPED) or step == "check"
-                state.counts.update({kind: number for kind, number in result.counts.items() if number})
-                state.octets.update(result.octets)
-                seconds = round(time.monotonic() - start_time, 3)
-                state.steps.append(Step(step, result.outcome, seconds, result.report, result.why))
-                with engines.starting:
-                    watcher.after(state.steps[-1])
-        if result is not None and result.pause is not None:
-            state.pause = result.pause
-            break
-        if result is not None and result.error is not None:
-            if not (step == "append" and "file" in result.error.details and _has_pending_changes(work, state)):
-                raise bad_file or result.error
+            _run_step(step, work, engines=engines, request=request, state=state, signals=signals)
+        except Exception as error:
+            if signals.received is not None:
+                raise
+            if first_error is not None:
+                log_warning("%s: the step %s failed too: %s", request.name, step, error)
+            first_error = first_error or error
+            is_bad_file = step == "append" and isinstance(error, LakelogError) and "file" in error.details
             # The good files before a bad one are merged and published first.
-            bad_file = result.error
-    if bad_file is not None:
-        raise bad_file
+            if not (is_bad_file and _has_pending_changes(work, state)):
+                allowed = STEPS_AFTER_FAILURE.get(step, ())
+        if state.pause is not None:
+            break
+    if first_error is not None:
+        raise first_error
+
+
+def _run_step(
+    step: str, work: RunContext, *, engines: Engines, request: RunRequest, state: _RunState, signals: Signals
+) -> None:
+    """Run one step, add its result to ``state``, and raise its error."""
+    assert state.lease is not None
+    lake = engines.cheapest
+    lease_ms = request.lease_ms
+    state.step = step
+    is_recalled = work.is_idle and step in IDLE_STEPS
+    run_step = IDLE_STEPS[step] if is_recalled else STEPS[step]
+    start_time = time.monotonic()
+    result: StepResult | None = StepResult(FAILED)
+    try:
+        state.lease = lease.renew_if_due(lake, state.lease, lease_ms=lease_ms)
+        renewing = heartbeat.keep_alive(lake, state.lease, lease_ms=lease_ms)
+        with contextlib.nullcontext() if is_recalled else renewing, request.watcher.during(step) as progress:
+            result = run_unless_paused(run_step, work, _add_lease_renewal(lake, state, progress, lease_ms))
+    except BaseException as error:
+        if signals.session_ended() or not isinstance(error, Exception):
+            result = StepResult(INTERRUPTED)
+        raise
+    finally:
+        if result is not None:
+            # An audit only reads the topic's tables.
+            work.is_idle &= result.outcome in (NOTHING, SKIPPED) or step == "check"
+            state.counts.update({kind: number for kind, number in result.counts.items() if number})
+            state.octets.update(result.octets)
+            seconds = round(time.monotonic() - start_time, 3)
+            state.steps.append(Step(step, result.outcome, seconds, result.report, result.why))
+            with engines.starting:
+                request.watcher.after(state.steps[-1])
+    if result is not None:
+        state.pause = result.pause
+        if result.error is not None:
+            raise result.error
 
 
 def _require_current_log(topic: Topic) -> None:

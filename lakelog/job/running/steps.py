@@ -272,24 +272,24 @@ def recall_snapshot(work: RunContext, on_progress: ProgressCallback) -> StepResu
 
 
 def clean(work: RunContext, on_progress: ProgressCallback) -> StepResult:
-    """Clean the log if the cleaning plan has work to do."""
+    """Clean the log, unless its metadata shows that nothing is due or that the work can wait."""
     idle = work.inspect(lambda topic: cleaning.confirm_clean(topic._context, horizon_ms=MAX_IDLE_MS))
     if idle is not None:
         work.schedule["idle_until"] = idle.until
         work.checked = idle.versions
         if (found := save_findings(work.reader.log, *idle.versions)) is not None:
             work.schedule["cleaning"] = found
-        plan = idle.plan
+        result = idle.plan
     else:
         with commit_cache.read_afresh():
-            plan = work.start_spark().plan_cleaning(roll_idle=True)
-    if not is_due(plan):
-        reasons = ", ".join(f"{partition.partition}: {partition.reason}" for partition in plan.partitions)
+            context = work.start_spark()._context
+            with translate_crashes():
+                result = cleaning.clean_log(context, force=False, max_bytes=None, roll_idle=True, may_postpone=True)
+    if not is_due(result):
+        reasons = ", ".join(f"{partition.partition}: {partition.reason}" for partition in result.partitions)
         return StepResult(
-            NOTHING, plan.to_dict(), f"nothing is due (partition {reasons})", octets={"log": plan.octets_before}
+            NOTHING, result.to_dict(), f"nothing is due (partition {reasons})", octets={"log": result.octets_before}
         )
-    with commit_cache.read_afresh():
-        result = work.start_spark().clean(roll_idle=True)
     counts = {"removed": result.records, "expired": result.expired, "forgotten": result.forgotten}
     sizes = {"log_before": result.octets_before, "log": result.octets_after}
     return StepResult(DONE if result.failure is None else FAILED, result.to_dict(), None, result.failure, counts, sizes)
@@ -315,7 +315,7 @@ def _age_plan(plan: Mapping[str, Any], work: RunContext) -> dict[str, Any]:
 
 
 def is_due(plan: Cleaned) -> bool:
-    """Return whether a clean would compact a partition, delete segments, expire tombstones or report an error."""
+    """Return whether a clean compacts a partition, deletes segments, expires tombstones or reports an error."""
     return any(
         partition.selected or partition.error or partition.to_start > partition.from_start
         for partition in plan.partitions
@@ -420,11 +420,14 @@ STEPS: dict[str, Callable[[RunContext, ProgressCallback], StepResult | None]] = 
     "append": append,
     "merge": merge,
     "snapshot": snapshot,
-    "clean": clean,
     "check": check,
     "publish": publish,
+    "clean": clean,
     "maintain": maintain,
 }
+# The steps that still run after another has failed. An audit that fails for weeks must not keep deleted values in the
+# log beyond ``max.compaction.lag.ms``.
+STEPS_AFTER_FAILURE = {"check": ("clean",), "publish": ("clean",)}
 # The steps that replace those above while the topic is idle. Sources, suites, the published table and the time can
 # change without a commit to the topic's tables, so the other steps always check for themselves.
 IDLE_STEPS: dict[str, Callable[[RunContext, ProgressCallback], StepResult]] = {

@@ -52,7 +52,8 @@ class PartitionCleaning(Result):
 
     Attributes:
         reason: Why it was selected (``forced``, ``dirty-ratio``, ``max-compaction-lag``) or not (``nothing-dirty``,
-            ``below-ratio``, ``max-bytes``, ``policy``, or ``error`` if it could not be read).
+            ``below-ratio``, ``max-bytes``, ``policy``, ``postponed`` if a run would remove too little, or ``error`` if
+            it could not be read).
         overdue_ms: How long a segment has waited beyond ``max.compaction.lag.ms``.
         blocked_by: The snapshots and consumer groups that need records past retention.
         error: Why cleaning stopped. Records dropped until then are counted, and other partitions continue.

@@ -11,6 +11,7 @@ from lakelog.compaction import clean, retention
 from lakelog.compaction.cleaning_plan import CleaningPlan
 from lakelog.compaction.due import NothingToClean, confirm_nothing_due
 from lakelog.compaction.roll import is_old, roll, simulate_roll
+from lakelog.compaction.winners import estimate_live_keys
 from lakelog.errors import Conflict, LakelogError
 from lakelog.metadata.progress import Progress, read_progress
 from lakelog.metadata.tail import read_log_end
@@ -42,13 +43,18 @@ def plan_cleaning(context: TopicContext, *, force: bool, max_bytes: int | None, 
 
 
 def confirm_clean(context: TopicContext, *, horizon_ms: int) -> NothingToClean | None:
-    """Return the empty plan of a clean that rolls idle segments, or None if it may have work. This needs no Spark."""
+    """Return the empty plan of a run's clean, or None if it may have work. This needs no Spark."""
     context.refresh()
     return confirm_nothing_due(context.log, lambda: read_log_holds(context), now=context.clock(), horizon_ms=horizon_ms)
 
 
-def clean_log(context: TopicContext, *, force: bool, max_bytes: int | None, roll_idle: bool) -> Cleaned:
-    """Compact the log: remove superseded records, expired tombstones and unkeyed records from closed segments."""
+def clean_log(
+    context: TopicContext, *, force: bool, max_bytes: int | None, roll_idle: bool, may_postpone: bool = False
+) -> Cleaned:
+    """Compact the log: remove superseded records, expired tombstones and unkeyed records from closed segments.
+
+    With ``may_postpone``, as in a run, a partition that would lose few records waits for ``max.compaction.lag.ms``.
+    """
     known = context.prepare_write(pin=True)
     merge_all(context)
     log = context.log
@@ -72,7 +78,8 @@ def clean_log(context: TopicContext, *, force: bool, max_bytes: int | None, roll
         current = read_log_end(log, pin=True) if is_repeat else end
         merged = read_progress(log, from_rows=True) if is_repeat else state
         rows = clean.load_winners(log, merged, current, ahead=False)
-        plan = clean.plan(log, current, rows, merged.next, force=force, max_bytes=max_bytes, now=now)
+        live = estimate_live_keys(merged) if may_postpone else None
+        plan = clean.plan(log, current, rows, merged.next, live_keys=live, force=force, max_bytes=max_bytes, now=now)
         return clean.execute(log, plan, rows, lambda: _require_same_rule(context, log, merged))
 
     planned, errors = repeat_if_lost(context.name, compact)
