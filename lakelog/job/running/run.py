@@ -261,7 +261,12 @@ def _run_steps(engines: Engines, request: RunRequest, state: _RunState, signals:
     work = _open_topic(engines, request, state)
     request.on_open(work.reader)
     state.lease = state.lease or lease.acquire(
-        lake, request.name, request.run, lease_ms=request.lease_ms, wait_ms=request.wait_ms, on_wait=request.watcher.waits
+        lake,
+        request.name,
+        request.run,
+        lease_ms=request.lease_ms,
+        wait_ms=request.wait_ms,
+        on_wait=request.watcher.waits,
     )
     state.work = work
     work.audited = request.audited
