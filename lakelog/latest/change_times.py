@@ -87,52 +87,107 @@ class RecordTimes(NamedTuple):
             forward: The definition of a window over a key's records, from the lowest rank to the highest.
             backward: The same from the highest to the lowest.
         """
+        steps = _DatingSteps(self, content=content, derived=derived, forward=forward, backward=backward)
+        timed = steps.read_times(source)
+        compared = steps.compare_with_previous(timed)
+        dated = steps.choose_own_time(compared)
+        placed = steps.keep_replaced_time(dated)
+        capped = steps.cap_at_later_records(placed)
+        return steps.keep_if_after_version(capped)
 
-        def select_previous(value: str, condition: str = "NOT tombstone") -> str:
-            last = self.last_value.format(f"CASE WHEN {condition} THEN {value} END")
-            return f"{last} OVER ({forward} ROWS BETWEEN UNBOUNDED PRECEDING AND 1 PRECEDING)"
 
-        timed = f"""
-            SELECT *, {self.version} AS time_micros, {self.source} AS source_micros, {self.has_header} AS has_header
-            FROM {source}"""
-        is_seen_later = f"coalesce(source_micros, {self.record}) > lag(source_micros) OVER ({forward})"
-        compared = f"""
+class _DatingSteps(NamedTuple):
+    """The steps of `RecordTimes.add_effective_time`. Each takes a relation, and returns it with further columns.
+
+    These are one key's records in the order of their rank, and what each step adds. Times are days of a month.
+
+    | Record | `read_times`         | `compare_with_previous` | `choose_own_time` | Kept | Capped | Effective |
+    |--------|----------------------|-------------------------|-------------------|------|--------|-----------|
+    | A      | Version 1, dump 1    |                         | 1                 | 1    | 1      | NULL      |
+    | B      | Version 1, dump 5    | Tied, later             | 5, a revision     | 5    | 5      | 5         |
+    | B      | Version 1, dump 6    | Tied, later, unchanged  | 1, a replacement  | 5    | 5      | 5         |
+    | Delete | Version 1, dump 9    | Tied, later             | 9                 | 9    | 7      | 7         |
+    | C      | Version 7, dump 11   | Follows a delete, later | 7                 | 7    | 7      | NULL      |
+
+    The key thus has A from day 1, B from day 5, and C from day 7.
+    """
+
+    times: RecordTimes
+    content: str
+    derived: str
+    forward: str
+    backward: str
+
+    def read_times(self, records: str) -> str:
+        """Add the times in a record's version and in its header."""
+        times = self.times
+        return f"""(
+            SELECT *, {times.version} AS time_micros, {times.source} AS source_micros, {times.has_header} AS has_header
+            FROM {records}
+        )"""
+
+    def compare_with_previous(self, timed: str) -> str:
+        """Add how a record relates to the record before it, and to the last one that is not a delete."""
+        forward = self.forward
+        is_seen_later = f"coalesce(source_micros, {self.times.record}) > lag(source_micros) OVER ({forward})"
+        return f"""(
             SELECT *, lag(tombstone, 1, false) OVER ({forward}) AS follows_delete,
-                version IS NOT NULL AND (version IS NOT DISTINCT FROM {select_previous("version")}) AS is_tied,
-                ({content} IS NOT DISTINCT FROM {select_previous(content)}) AS is_unchanged,
-                {derived} AND (version IS NOT DISTINCT FROM lag(version) OVER ({forward})) AS inherits,
-                coalesce(time_micros, {select_previous("time_micros")}) AS version_micros,
+                version IS NOT NULL AND (version IS NOT DISTINCT FROM {self._select_previous("version")}) AS is_tied,
+                ({self.content} IS NOT DISTINCT FROM {self._select_previous(self.content)}) AS is_unchanged,
+                {self.derived} AND (version IS NOT DISTINCT FROM lag(version) OVER ({forward})) AS inherits,
+                coalesce(time_micros, {self._select_previous("time_micros")}) AS version_micros,
                 time_micros IS NULL AND (NOT tombstone OR lag(time_micros) OVER ({forward}) IS NULL) AS lacks_time,
                 has_header AND coalesce({is_seen_later}, true) AS is_later
-            FROM ({timed})"""
+            FROM {timed}
+        )"""
+
+    def choose_own_time(self, compared: str) -> str:
+        """Add ``own_micros``: the time in a record's version, or that of its change if the version does not date it."""
         # Without a header, another value after a delete is a new row from the same day or second. Its version dates it.
         returns = "follows_delete AND (is_unchanged OR has_header)"
         is_revision = "is_tied AND is_later AND NOT (tombstone OR follows_delete OR is_unchanged)"
         is_undated = f"inherits OR time_micros IS NULL OR (is_tied AND (tombstone OR ({returns}))) OR ({is_revision})"
-        dated = f"""
+        return f"""(
             SELECT *, CASE WHEN {is_undated} THEN {self._build_arrival_sql()} ELSE time_micros END AS own_micros,
                 {is_revision} AS is_revision,
                 is_tied AND NOT (tombstone OR inherits OR follows_delete OR ({is_revision})) AS is_replacement
-            FROM ({compared})"""
-        # A redelivery or a correction takes the place of the record before it, and so its time.
-        replaced = select_previous("own_micros", "NOT is_replacement")
-        placed = f"SELECT *, CASE WHEN is_replacement THEN {replaced} ELSE own_micros END AS micros FROM ({dated})"
+            FROM {compared}
+        )"""
+
+    def keep_replaced_time(self, dated: str) -> str:
+        """Add ``micros``. A redelivery or a correction takes the place of the record before it, and so its time."""
+        replaced = self._select_previous("own_micros", "NOT is_replacement")
+        return f"(SELECT *, CASE WHEN is_replacement THEN {replaced} ELSE own_micros END AS micros FROM {dated})"
+
+    def cap_at_later_records(self, placed: str) -> str:
+        """Add ``capped_micros``, which is not after the time of any record that ranks higher."""
+        return f"(SELECT *, min(micros) OVER ({self.backward}) AS capped_micros FROM {placed})"
+
+    def keep_if_after_version(self, capped: str) -> str:
+        """Add ``effective_micros``: the capped time if it is after the version's, or if there is no such time."""
         return f"""(
             SELECT *, CASE WHEN micros IS NOT NULL AND (lacks_time OR coalesce(capped_micros > version_micros, true))
                 THEN capped_micros END AS effective_micros
-            FROM (SELECT *, min(micros) OVER ({backward}) AS capped_micros FROM ({placed}))
+            FROM {capped}
         )"""
+
+    def _select_previous(self, value: str, condition: str = "NOT tombstone") -> str:
+        """Select the last value other than NULL among the earlier records that meet a condition."""
+        last = self.times.last_value.format(f"CASE WHEN {condition} THEN {value} END")
+        return f"{last} OVER ({self.forward} ROWS BETWEEN UNBOUNDED PRECEDING AND 1 PRECEDING)"
 
     def _build_arrival_sql(self) -> str:
         """Select the time in a record's header, or else its timestamp, but no earlier time than its version."""
+        record = self.times.record
+        precision = self.times.precision
         # A dump that lacks a row of its own day was taken later on that day.
         time = f"""CASE
-            WHEN source_micros > version_micros OR version_micros IS NULL THEN coalesce(source_micros, {self.record})
+            WHEN source_micros > version_micros OR version_micros IS NULL THEN coalesce(source_micros, {record})
             WHEN source_micros + {MICROS_PER_DAY} > version_micros
-                THEN least({self.record}, source_micros + {MICROS_PER_DAY})
-            ELSE {self.record} END"""
-        if self.precision > 1:
-            time = f"CAST(floor(({time}) / {self.precision}) AS BIGINT) * {self.precision}"
+                THEN least({record}, source_micros + {MICROS_PER_DAY})
+            ELSE {record} END"""
+        if precision > 1:
+            time = f"CAST(floor(({time}) / {precision}) AS BIGINT) * {precision}"
         return f"greatest({time}, version_micros)"
 
 
