@@ -43,15 +43,15 @@ def choose_group(item):
     """Return the name that a test shares with those that must go to the same worker, or None.
 
     A file's tests share fixtures, so they stay together. The default tier gives all its Spark tests to one worker,
-    because warming up a second JVM takes minutes of CPU. A generated sequence takes minutes by itself, so in CI's
-    set any worker may take it.
+    because warming up a second JVM takes minutes of CPU. A slow test that is marked ``required``, such as a
+    generated sequence, needs no shared fixture, so in CI's set any worker may take it.
     """
     selection = item.config.option.markexpr
     tier = find_tier(item)
     if tier == "default" and selection in (DEFAULT_TIER, CI_SET):
         return SHARED_SPARK
-    is_sequence = tier in TIME_LIMITS and item.get_closest_marker("required") and not guards_promise(item.nodeid)
-    if is_sequence and selection in ("required", CI_SET):
+    is_marked = tier in TIME_LIMITS and item.get_closest_marker("required") and not guards_promise(item.nodeid)
+    if is_marked and selection in ("required", CI_SET):
         return None
     return item.nodeid.partition("::")[0]
 

@@ -70,7 +70,6 @@ def find_mismatches(parse_rows, path, cases, **options):
     return mismatches
 
 
-@pytest.mark.long
 @pytest.mark.parametrize(
     ("cases", "options"),
     [
@@ -106,7 +105,6 @@ def test_text_is_read_alike_in_csv_and_json(spark, parse_rows, tmp_path, cases, 
     assert not mismatches, "\n".join(map(str, mismatches))
 
 
-@pytest.mark.long
 @pytest.mark.parametrize("options", [{}, {"decimal_comma": True}])
 def test_json_numbers(parse_rows, tmp_path, options):
     cases = [
@@ -130,7 +128,6 @@ def test_json_numbers(parse_rows, tmp_path, options):
     assert not mismatches, "\n".join(map(str, mismatches))
 
 
-@pytest.mark.long
 def test_text_for_missing_values_names_the_option(read_texts, write_file):
     types = "id INT", "n INT, d DATE, b BOOLEAN"
     path = write_file("in.csv", "id,n,d,b", "1,NA,2026-03-14,true", "2,1,NA,true", "3,1,2026-03-14,NA")
@@ -145,7 +142,6 @@ def test_text_for_missing_values_names_the_option(read_texts, write_file):
     assert read_texts([{"id": 1, "n": "NA"}], *types) == ['value.n should be int but is "NA"']
 
 
-@pytest.mark.long
 def test_typed_columns_are_converted_by_value(read_texts):
     good = {"id": "1", "i": 3.0, "m": 19.9, "x": 7, "d": datetime.datetime(2026, 3, 14)}
     changes = [{}, {"i": 3.5}, {"i": 2.0**53}, {"m": 0.1 + 0.2}, {"x": 2**53 + 1}, {"d": good["d"].replace(hour=10)}]
@@ -160,7 +156,6 @@ def test_typed_columns_are_converted_by_value(read_texts):
     ]
 
 
-@pytest.mark.long
 @pytest.mark.parametrize("ansi", ["true", "false"])
 def test_random_numbers_load_exactly_if_they_fit(spark, ansi):
     chance = random.Random(1)

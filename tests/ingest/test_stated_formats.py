@@ -20,7 +20,6 @@ CLOCKS = (
 )
 
 
-@pytest.mark.long
 @pytest.mark.parametrize(
     "options",
     [
@@ -56,7 +55,6 @@ def test_the_shortcut_for_columns_matches_only_valid_times(type_name, pattern):
     assert None not in map(stated.build_time_parser(type_name, formats), itertools.compress(texts, matches))
 
 
-@pytest.mark.long
 def test_numbers(spark):
     digits = ("5", "1,200", "1.219,90", "1,219.90", "1\u202f219,9", "12,34,567", "4,5,6", "1e3", "NaN", "")
     forms = ("{}", " -{} ", "({})", "{}-", "\u2212{}", "(-{})", "${}", "-$ {}", "(${})", "{}\xa0€", "{}- €", "${}$")

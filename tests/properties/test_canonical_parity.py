@@ -22,6 +22,7 @@ from lakelog.storage import frames
 from lakelog.storage.statement import override_conf
 from tests.ingest.large_files import treat_as_large
 from tests.ingest.value_cases import DEFAULT
+from tests.tiers import keep_in_default
 
 COLUMNS = {
     **{"b": "tinyint", "i": "bigint", "m": "decimal(12,2)", "w": "decimal(38,18)", "z": "decimal(3,3)"},
@@ -153,7 +154,6 @@ def test_line_with_a_day_that_does_not_exist_is_left_to_the_rules(type_name):
     assert [convert_lines(line, layouts).null_count for line in lines] == [0, 1]
 
 
-@pytest.mark.long
 @pytest.mark.parametrize("mapping", [{}, {"select": "* EXCEPT (i, b), b AS i, trim(i) AS b"}])
 def test_csv_values_agree(spark, tmp_path, mapping):
     rng = random.Random(1)
@@ -208,8 +208,7 @@ JSON_CASES = {
 }
 
 
-@pytest.mark.long
-@pytest.mark.parametrize("case", JSON_CASES)
+@pytest.mark.parametrize("case", keep_in_default(JSON_CASES, "rows"))
 def test_json_lines_agree(spark, tmp_path, case):
     shape, key, value, mapping = JSON_CASES[case]
     rng = random.Random(case)

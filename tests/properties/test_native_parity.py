@@ -95,7 +95,6 @@ def assert_same_staging(logs, source):
     assert 0 < staged["problem"].null_count < staged.num_rows == len(source)
 
 
-@pytest.mark.long
 def test_python_values(spark):
     logs = build_logs(spark, "STRING", f"{SCALARS}, l ARRAY<INT>, p MAP<STRING,INT>, r STRUCT<a: ARRAY<DOUBLE>>")
     draw = random.Random(1)
@@ -107,7 +106,6 @@ def test_python_values(spark):
     )
 
 
-@pytest.mark.long
 def test_arrow_conversions(spark):
     """Every pair of types is either rejected as a column, or converted value by value."""
     convertible = {}

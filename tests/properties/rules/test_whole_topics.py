@@ -1,0 +1,172 @@
+"""Hundreds of keys pass through merges, publishes and reverts at once, and both published tables equal the model."""
+
+import datetime
+import random
+from pathlib import Path
+
+import pyarrow
+import pytest
+from deltalake import DeltaTable
+
+from lakelog import Lake
+from tests.oracle import Model
+from tests.properties.rules.frames import assert_same_by_key
+from tests.properties.rules.histories import (
+    ARRIVALS,
+    FIELDS,
+    TWO_COLUMNS,
+    draw_record,
+    expect_periods,
+    to_period,
+)
+from tests.table_sizes import set_table_size
+
+pytestmark = [pytest.mark.long, pytest.mark.required, pytest.mark.filterwarnings("ignore::lakelog.LakelogWarning")]
+KEYS = [(number, region) for number in range(100) for region in (None, "eu", "us")]
+PUBLISHED = {"publish.table": True, "publish.history.table": True, "input.hazards": "ignore"}
+VECTORS = {"deletion.vectors": True, "publish.deletion.vectors": True}
+
+
+def read_table(topic, name):
+    """Read one of a topic's published tables. delta-rs is faster, but cannot apply deletion vectors."""
+    path = Path(topic.root, topic.name, name)
+    if topic.config.flag("publish.deletion.vectors"):
+        return topic.spark.read.format("delta").load(str(path)).toArrow().to_pylist()
+    return DeltaTable(path).to_pyarrow_table().to_pylist()
+
+
+def group_by_key(rows, describe):
+    """Map each key to the sorted descriptions of its rows."""
+    grouped = {}
+    for row in rows:
+        grouped.setdefault((row["id"], row["region"]), []).append(describe(row))
+    return {key: sorted(own, key=repr) for key, own in grouped.items()}
+
+
+def select_value(row):
+    return tuple(time.timestamp() if isinstance(time := row[name], datetime.datetime) else time for name in FIELDS)
+
+
+class Loads:
+    """A topic with random loads, which it appends without Spark, and the records that are in effect."""
+
+    def __init__(self, lake, history, settings):
+        self.history = history
+        self.topic = lake.create_topic(
+            "t", key="id INT, region STRING", value=history.value, config=history.settings | PUBLISHED | settings
+        )
+        self.native = Lake(lake.root, clock=lake.clock).topic("t")
+        self.draw = random.Random(history.name)
+        self.records = {}
+
+    def append(self, count):
+        records = [draw_record(self.draw, self.history, key) for key in self.draw.choices(KEYS, k=count)]
+        return self.send(records)
+
+    def send(self, records):
+        appended = self.native.append([self._encode(record) for record in records])
+        self.records |= zip(range(*appended.offsets[0]), records, strict=True)
+        return appended
+
+    def revert(self, appended):
+        self.topic.revert(appended.batch, publish=True)
+        for offset in range(*appended.offsets[0]):
+            del self.records[offset]
+
+    def _encode(self, record):
+        return {
+            "key": dict(zip(("id", "region"), record.key, strict=True)),
+            "value": self.history.encode_value(record.value),
+            "timestamp": record.timestamp,
+            "headers": [[name, {"hex": data.hex()}] for name, data in record.headers],
+            "tombstone": record.tombstone,
+        }
+
+    @property
+    def model(self):
+        return Model(self.history.shape.rule, {0: list(self.records.values())})
+
+    def _select_value(self, record):
+        return select_value(self.history.encode_value(record.value))
+
+    def assert_rows(self, rows):
+        winners = [record for _, record in self.model.latest().values() if not record.deletes]
+        expected = {record.key: [self._select_value(record)] for record in winners}
+        assert_same_by_key(group_by_key(rows, select_value), expected)
+
+    def assert_periods(self, rows):
+        def describe(period):
+            return self._select_value(self.records[period.offset]), *period[1:]
+
+        periods = expect_periods(self.history, self.records.items())
+        expected = {key: sorted(map(describe, own), key=repr) for key, own in periods.items()}
+        actual = group_by_key(rows, lambda row: (select_value(row), *to_period(row | {"_offset": None})[1:]))
+        assert_same_by_key(actual, expected)
+
+    def assert_published(self):
+        self.assert_rows(read_table(self.topic, "published"))
+        self.assert_periods(read_table(self.topic, "history"))
+
+    def assert_fresh_without_spark(self):
+        self.assert_rows(pyarrow.table(self.native.latest(fresh=True).toArrow()).to_pylist())
+        self.assert_periods(pyarrow.table(self.native.history(fresh=True).toArrow()).to_pylist())
+
+
+@pytest.mark.parametrize(
+    ("history", "size", "settings"),
+    [(TWO_COLUMNS, "tiny", {}), (ARRIVALS, "large", VECTORS)],
+    ids=["two-columns", "arrivals-in-large-tables"],
+)
+def test_loads_and_a_revert_are_published(lake, monkeypatch, history, size, settings):
+    set_table_size(monkeypatch, size)
+    loads = Loads(lake, history, settings)
+    topic = loads.topic
+    loads.append(400)
+    topic.merge()
+    topic.publish()
+    bad = loads.append(250)
+    loads.append(250)
+    loads.assert_fresh_without_spark()
+    topic.merge()
+    assert topic.publish().method == "incremental"
+    loads.assert_published()
+    counts = loads.model.counts()
+    assert {name: topic.status().counts[name] for name in counts} == counts
+
+    loads.revert(bad)
+    loads.assert_published()
+
+
+def test_reverted_dumps_leave_what_the_others_would_have_loaded(lake, clock, tmp_path):
+    """A dump appends nothing for a row that it agrees with, so later dumps rely on records of the reverted one."""
+    config = PUBLISHED | {"history.time": True}
+    topic = lake.create_topic("t", key="id INT, region STRING", value="plan STRING", config=config)
+    draw = random.Random(1)
+    dumps = {day: {key: plan for key in KEYS if (plan := draw.choice(["a", "b", None]))} for day in (1, 3, 5, 7)}
+    for day, dump in dumps.items():
+        path = tmp_path / f"plans_2023-03-{day:02}.csv"
+        lines = [f"{number},{region or ''},{plan}\n" for (number, region), plan in dump.items()]
+        path.write_text("".join(["id,region,plan\n", *lines]))
+        clock.tick(1000)
+        topic.sync(str(path), confirm=True)
+    topic.merge()
+    topic.revert("plans_2023-03-03.csv", publish=True)
+    del dumps[3]
+
+    published = group_by_key(read_table(topic, "published"), lambda row: row["plan"])
+    assert_same_by_key(published, {key: [plan] for key, plan in dumps[7].items()})
+    periods = group_by_key(
+        read_table(topic, "history"),
+        lambda row: (row["plan"], row["_valid_from"].day, row["_valid_to"] and row["_valid_to"].day),
+    )
+    assert_same_by_key(periods, {key: own for key in KEYS if (own := list_dump_periods(dumps, key))})
+
+
+def list_dump_periods(dumps, key):
+    """List a key's values in successive dumps, each with the days on which it appears and ends."""
+    starts = []
+    for day, dump in dumps.items():
+        if not starts or starts[-1][0] != dump.get(key):
+            starts.append((dump.get(key), day))
+    ends = [*(day for _, day in starts[1:]), None]
+    return sorted(((*start, end) for start, end in zip(starts, ends, strict=True) if start[0]), key=repr)
