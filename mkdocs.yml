@@ -25,69 +25,49 @@ nav:
       - concepts.md
       - guides/replace-merge.md
       - comparison.md
-      - kafka-comparison.md
   - Load:
       - guides/drop-folders.md
+      - guides/full-dumps.md
       - guides/files.md
       - guides/kafka.md
       - guides/cdc.md
       - guides/databases.md
-      - guides/change-formats.md
       - guides/delta-source.md
-      - guides/mapping.md
+      - guides/appends.md
+      - guides/conditional-writes.md
+  - Shape the rows:
       - guides/transforms.md
       - guides/partial-updates.md
-      - guides/full-dumps.md
       - guides/soft-deletes.md
+      - guides/change-schema.md
       - guides/data-quality.md
-      - guides/conditional-writes.md
-      - guides/small-appends.md
   - Read:
       - guides/other-tools.md
       - guides/querying.md
       - guides/history.md
-      - guides/change-feed.md
       - guides/consumers.md
   - Operate:
+      - guides/scheduling.md
+      - guides/monitoring.md
       - guides/recovery.md
       - guides/snapshots.md
-      - guides/change-schema.md
       - guides/compaction.md
-      - guides/erasure.md
-      - guides/monitoring.md
-      - guides/repair.md
-      - guides/backup.md
-      - guides/upgrade.md
-      - guides/troubleshooting.md
-  - Deploy:
-      - guides/platforms.md
-      - guides/scheduling.md
-      - guides/recipes.md
       - guides/sizing.md
-      - guides/privileges.md
-      - guides/clusters.md
+      - guides/erasure.md
+      - guides/repair.md
+      - guides/platforms.md
       - guides/databricks.md
+      - guides/upgrade.md
   - Reference:
       - reference/cli.md
       - reference/python.md
       - reference/configuration.md
       - reference/lakelog-toml.md
-      - reference/sources.md
-      - reference/adoption.md
-      - reference/folders.md
-      - reference/delta-sources.md
-      - reference/runs.md
-      - reference/reverts.md
-      - reference/history.md
-      - reference/records.md
-      - reference/kafka.md
-      - reference/erasure.md
       - reference/errors.md
       - reference/limits.md
       - reference/storage-format.md
   - Project:
       - performance.md
       - architecture.md
-      - shortcuts.md
       - contributing.md
       - changelog.md

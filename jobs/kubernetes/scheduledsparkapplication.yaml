@@ -2,7 +2,7 @@
 #
 # Use this for topics that are too large for one pod. Put the lake on storage that the driver and executors share
 # (s3a://, abfss://, gs:// or hdfs://), and add its connector to Dockerfile.spark. On s3a://, also add lakelog's LogStore
-# (see docs/guides/clusters.md), without which jobs that overlap can lose commits.
+# (see docs/guides/platforms.md), without which jobs that overlap can lose commits.
 # The driver reads lakelog.toml from the ConfigMap lakelog.
 apiVersion: sparkoperator.k8s.io/v1beta2
 kind: ScheduledSparkApplication

@@ -30,7 +30,7 @@ UNPOSITIONED_TRUNCATE = "unpositioned truncate"
 UNAVAILABLE = "unavailable"
 UNAVAILABLE_REMEDY = (
     "run ALTER TABLE ... REPLICA IDENTITY FULL in the source database, quarantine the messages already sent"
-    " (quality.on.failure=quarantine; see docs/guides/cdc.md), and snapshot their rows again"
+    " (quality.on.failure=quarantine; see docs/guides/data-quality.md), and snapshot their rows again"
 )
 # The remedy for an update that has only the changed columns, and no earlier row to take the others from.
 ABSENT_REMEDY = (

@@ -7,21 +7,40 @@ HAZARD_POLICY = "input.hazards"
 ALLOWED_HAZARDS = "input.hazards.allowed"
 SKIP_OLDER = "tombstone.skip.older"
 
-# Hazards of single rows. docs/reference/records.md describes each hazard.
+# Hazards of single rows. The ``#:`` comment of each hazard is its description in the manual.
+
+#: A row's first ordering column is empty, and its key already has a value there, so the update is lost.
 EMPTY_ORDER = "empty_order"
+#: A row's ordering date or timestamp is 330 days or more ahead, so it wins over every real update.
 FUTURE_ORDER = "future_order"
+#: A row's key is new, and exists without the white space around it, so the row is there twice.
 PADDED_KEY = "padded_key"
+#: A row has ``017`` in an integer column that ``inferred.columns`` includes, or in an integer key. The zeros are lost,
+#: and key 17 is overwritten.
 ZERO_PADDED = "leading_zeros"
+#: A CSV row has the key ``Total`` or the like, and nothing but numbers, so sums count twice.
 TOTAL_ROW = "total_row"
 ROW_HAZARDS = (EMPTY_ORDER, FUTURE_ORDER, PADDED_KEY, ZERO_PADDED, TOTAL_ROW)
 
 # Hazards of an input's columns.
+
+#: No record of a file or DataFrame has a value column, so NULL replaces the current values. To add the column, use
+#: ``--select '*, NULL AS item'``.
 MISSING_COLUMNS = "missing_columns"
+#: The missing column orders the topic, so the updates lose.
 MISSING_ORDER = "missing_order"
+#: A database table no longer has a column, so NULL replaces the current values.
 DROPPED_COLUMN = "dropped_column"
+#: A file lacks a column and brings a new one. If that is a rename, the values are split between both. If it is not,
+#: list the new one in ``inferred.columns``.
 RENAMED_COLUMN = "renamed_column"
+#: A file brings a new column ``op``, ``deleted`` or ``is_deleted``, so deletes may be lost. Set ``delete_when``, or
+#: list the column in ``inferred.columns``.
 NEW_DELETE_FLAG = "new_delete_flag"
+#: Records have a ``key`` but no ``value``, so the keys are deleted. If that is meant, set the tombstone flag. Flat rows
+#: with only their key columns are ``missing_columns``, and stay live.
 ONLY_KEYS = "only_keys"
+#: AWS DMS files have no header, so values may land in the wrong columns. Set ``columns``.
 GUESSED_COLUMNS = "guessed_columns"
 COLUMN_HAZARDS = (
     MISSING_COLUMNS,
@@ -34,24 +53,46 @@ COLUMN_HAZARDS = (
 )
 
 # Hazards of a file as a whole.
+
+#: Files are named in another order than that of their paths, in which they load, so the wrong file may win.
 REORDERED_FILES = "reordered_files"
+#: A late or corrected file cannot take its place before later loads, so old rows return.
 LATE_FILE = "late_file"
+#: A source's file has the content of an earlier one, so old rows return.
 COPIED_FILE = "copied_file"
+#: A file looks like a full dump, but its source has no ``sync``, so deleted rows stay.
 UNSYNCED_DUMP = "unsynced_dump"
+#: A dump has no rows, so every key is deleted. This needs confirmation under any policy.
 EMPTY_DUMP = "empty_dump"
 FILE_HAZARDS = (REORDERED_FILES, LATE_FILE, COPIED_FILE, UNSYNCED_DUMP, EMPTY_DUMP)
 
 # Hazards of the changes to a key.
+
+#: ``delete_when`` misses another spelling, such as ``d`` for ``D``, or matches ``""``. Deletes are lost, or live rows
+#: are deleted.
 MISSED_DELETE = "missed_delete"
+#: A transform returns fewer deletes than it got, so deleted rows may stay. This only warns.
 DROPPED_DELETES = "dropped_deletes"
+#: An old record follows a delete without a version, so the key returns.
 REVIVED_KEY = "revived_key"
+#: A record has the version of a row that a sync deleted, so the key returns.
 TIED_DELETE = "tied_delete"
+#: One Delta commit, the first read of a Delta source, or one transformed file has different rows for a key, and the
+#: topic has no ordering column. Either row may win. If the rows tie in the ordering columns, this only warns.
 UNORDERED_ROWS = "unordered_rows"
+#: Several Kafka partitions change one key, and nothing orders the changes, so either may win.
 UNORDERED_PARTITIONS = "unordered_partitions"
+#: A compacted Kafka topic no longer has live keys, perhaps through retention, so deleted rows may stay.
 MISSING_KEYS = "missing_keys"
+#: A database's new snapshot lacks live keys, so deleted rows stay.
 SNAPSHOT_LACKS_KEYS = "snapshot_lacks_keys"
+#: Keys are to be deleted as missing, but a message's key cannot be read, so a live key may be among them. None is
+#: deleted until you allow this.
 UNREADABLE_KEYS = "unreadable_keys"
+#: A database's log positions went back, as after a failover, so changes may be missing.
 RESTARTED_POSITIONS = "restarted_positions"
+#: More than eight partial updates of one key fail a quality rule because of each other, so a row may have quarantined
+#: values.
 INHERITED_VALUES = "inherited_values"
 KEY_HAZARDS = (
     MISSED_DELETE,

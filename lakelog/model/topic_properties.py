@@ -2,6 +2,8 @@
 
 Five operations give a topic a new log. Each starts from `select_kept`, and adds the values that it derives. So a
 property cannot be added without deciding what each of them does with it.
+
+The ``#:`` comment of a declaration is its description in the manual.
 """
 
 from __future__ import annotations
@@ -140,137 +142,142 @@ def _parse_number(text: str) -> int | None:
 
 # The definition. Reports are printed and kept for weeks, so for a repair they do not keep what may quote a user's text.
 
-# The topic's id, which each of its tables carries.
+#: The topic's id, which each of its tables carries.
 IDENTITY = _declare("uuid", str, replace=DERIVE, copy=DERIVE, export=DERIVE, rebuild=DERIVE, repair=KEEP)
-# The types of key and value, as Spark's JSON for a struct of the two.
+#: The types of key and value, as Spark's JSON for a struct of the two.
 TYPES = _declare("types", _parse_object, replace=DERIVE, copy=DERIVE, export=DERIVE, rebuild=DERIVE, repair=DERIVE)
+#: The number of partitions.
 PARTITIONS = _declare(
     "partitions", _parse_number, replace=DERIVE, copy=DERIVE, export=DERIVE, rebuild=DERIVE, repair=KEEP
 )
-# The comments, by column.
+#: The comments, by column.
 COMMENTS = _declare("comments", _parse_object, replace=DERIVE, copy=DERIVE, export=KEEP, rebuild=DERIVE, repair=DROP)
-# The ``reason`` of a pause, and its start in ``since_ms``. A repair pauses for a reason of its own.
+#: The ``reason`` of a pause, and its start in ``since_ms``. A repair pauses for a reason of its own.
 PAUSED = _declare("paused", _parse_object, replace=KEEP, copy=DROP, export=DROP, rebuild=KEEP, repair=DERIVE)
-# The retention that maintenance chose for the log and the published table. Any other on those tables is the user's.
+#: The retention that maintenance chose for the log and the published table. Any other on those tables is the user's.
 CHOSEN_RETENTION = _declare("chosen.retention", str, replace=KEEP, copy=KEEP, export=DROP, rebuild=KEEP, repair=KEEP)
 
 # How the topic came to be.
 
-# A digest of the copy's ``request``, and a digest of the old log's ``end`` at that time.
+#: A digest of the copy's ``request``, and a digest of the old log's ``end`` at that time.
 COPIED = _declare("copied", _parse_object, replace=DROP, copy=DERIVE, export=DROP, rebuild=DERIVE, repair=KEEP)
-# The id of the topic whose export this one was imported from.
+#: The id of the topic whose export this one was imported from.
 ORIGINAL = _declare("original", str, replace=DROP, copy=DROP, export=DERIVE, rebuild=DROP, repair=KEEP)
-# The table version that holds the imported snapshot, and the export's identity.
+#: The table version that holds the imported snapshot, and the export's identity.
 IMPORTED = _declare("imported", _parse_words, replace=DROP, copy=DROP, export=DERIVE, rebuild=DROP, repair=KEEP)
-# Set on a rebuild's temporary topic: the old ``topic``, its ``uuid``, its ``published`` table's setting, and the table
-# ``properties`` of the copy that replaces it.
+#: Set on a rebuild's temporary topic: the old ``topic``, its ``uuid``, its ``published`` table's setting, and the table
+#: ``properties`` of the copy that replaces it.
 REBUILD_PLAN = _declare("rebuilds", _parse_object, replace=DROP, copy=DROP, export=DROP, rebuild=DROP, repair=KEEP)
-# Set until a replacement has loaded its sources to their end. A copy made before that is just as incomplete.
+#: Set until a replacement has loaded its sources to their end. A copy made before that is just as incomplete.
 RELOADING = _declare("reloading", bool, replace=DERIVE, copy=KEEP, export=KEEP, rebuild=KEEP, repair=KEEP)
-# By source, the `Start` of each staging table: its version during the replacement. A repaired log is long past it.
+#: By source, the version that a staging table had during the replacement. A repaired log is long past it.
 TABLE_STARTS = _declare(
     "table.starts", _parse_object, replace=DERIVE, copy=KEEP, export=KEEP, rebuild=KEEP, repair=DROP
 )
-# Says that the replaced topic has handed over its quarantine table.
+#: Set if the replaced topic has handed over its quarantine table.
 HAS_REPLACED_ROWS = _declare("replaced.rows", bool, replace=DERIVE, copy=DROP, export=DROP, rebuild=DROP, repair=KEEP)
 
 # What the setup settled.
 
-# From `Lake.init`: by the source's kind, the settings that the first call settled, and the last call's ``options``.
+#: From `Lake.init`: by the source's kind, the settings that the first call settled, and the last call's ``options``.
 SETTLED = _declare("init", _parse_object, replace=DERIVE, copy=KEEP, export=KEEP, rebuild=KEEP, repair=DROP)
-# The source options that ``init`` wrote, and that a replacement therefore does not keep.
+#: The source options that ``init`` wrote, and that a replacement therefore does not keep.
 STATED = _declare("stated.options", _parse_words, replace=DERIVE, copy=KEEP, export=KEEP, rebuild=KEEP, repair=KEEP)
-# Tells ``input.hazards=fail`` in a setup's options from the same value as a starting point.
+#: Tells ``input.hazards=fail`` in a setup's options from the same value as a starting point.
 GIVEN_HAZARDS = _declare("given.hazards", str, replace=KEEP, copy=KEEP, export=KEEP, rebuild=KEEP, repair=KEEP)
-# One for each Delta source: whether its ``removed_rows`` was guessed or confirmed, and the value.
+#: One for each Delta source: whether its ``removed_rows`` was guessed or confirmed, and the value.
 REMOVED_ROWS = _declare("removed.rows.", _parse_words, replace=KEEP, copy=KEEP, export=KEEP, rebuild=KEEP, repair=KEEP)
 
 # Input that must stay out.
 
-# By source, the reverted Kafka loads and table versions that the log itself no longer shows.
+#: By source, the reverted Kafka loads and table versions that the log itself no longer shows.
 SKIPPED_INPUT = _declare(
     "skipped.input", _parse_object, replace=DERIVE, copy=DERIVE, export=DERIVE, rebuild=DERIVE, repair=DERIVE
 )
-# By source, the reverted files that the ledger may lack. A load enters them.
+#: By source, the reverted files that the ledger may lack. A load enters them.
 REVERTED_FILES = _declare(
     "reverted.files", _parse_object, replace=DERIVE, copy=KEEP, export=KEEP, rebuild=KEEP, repair=DERIVE
 )
-# The last read of each Delta table by the topic that this one has replaced, by the id that erasures know it by.
+#: The last read of each Delta table by the topic that this one has replaced, by the id that erasures know it by.
 INHERITED_READS = _declare(
     "table.reads", _parse_object, replace=DERIVE, copy=KEEP, export=KEEP, rebuild=KEEP, repair=KEEP
 )
-# The ids of the topics that this one was made from or has replaced. Their erasures apply. An import adds its original.
+#: The ids of the topics that this one was made from or has replaced. Their erasures apply. An import adds its original.
 ANCESTORS = _declare("ancestors", _parse_words, replace=DERIVE, copy=DERIVE, export=KEEP, rebuild=DERIVE, repair=KEEP)
-# By ancestor, the current name of each of its key columns. Set only once a copy has renamed a key column.
+#: By ancestor, the current name of each of its key columns. Set only once a copy has renamed a key column.
 RENAMED_KEYS = _declare(
     "ancestors.keys", _parse_object, replace=DERIVE, copy=DERIVE, export=KEEP, rebuild=DERIVE, repair=KEEP
 )
-# The number of the ancestors' erasures that the lake's list had when the topic was created.
+#: The number of the ancestors' erasures that the lake's list had when the topic was created.
 INHERITED_ERASURES = _declare(
     "ancestors.erasures", _parse_number, replace=DERIVE, copy=DERIVE, export=DERIVE, rebuild=DERIVE, repair=KEEP
 )
 
 # Checks that some records need. A replacement has none of those records, and its own turn the checks on again.
 
-# Set once a sync has given a delete the version of its row.
+#: Set once a sync has given a delete the version of its row.
 TIED_DELETES = _declare("tied.deletes", bool, replace=DROP, copy=KEEP, export=KEEP, rebuild=KEEP, repair=KEEP)
-# Set with the first delete without a version.
+#: Set with the first delete without a version.
 HAS_BARRIERS = _declare("barriers", bool, replace=DROP, copy=KEEP, export=KEEP, rebuild=KEEP, repair=KEEP)
 
 # An adoption.
 
-# The fields of a `Takeover`. Those about the sources' positions hold only for the log that has the positions.
+#: The state of an adoption. Its fields about the sources' positions hold only for the log that has the positions.
 TAKEOVER = _declare("takeover", _parse_object, replace=DERIVE, copy=DERIVE, export=KEEP, rebuild=DERIVE, repair=KEEP)
-# The table that ``adopt --from`` started the topic from. While the topic publishes elsewhere, it is a trial.
+#: The table that ``adopt --from`` started the topic from. While the topic publishes elsewhere, it is a trial.
 ADOPTED_TABLE = _declare("adopted.table", str, replace=KEEP, copy=KEEP, export=KEEP, rebuild=KEEP, repair=KEEP)
-# By source, a digest of each code that its transform has had during the trial.
+#: By source, a digest of each code that its transform has had during the trial.
 TRIAL_CODE = _declare("trial.code", _parse_object, replace=DROP, copy=KEEP, export=KEEP, rebuild=KEEP, repair=KEEP)
-# The columns that a transform returns and the adopted table lacks, of which the user has been told.
+#: The columns that a transform returns and the adopted table lacks, of which the user has been told.
 UNSTORED_COLUMNS = _declare(
     "unstored.columns", _parse_list, replace=KEEP, copy=KEEP, export=KEEP, rebuild=KEEP, repair=KEEP
 )
-# The newest adopted version: the name, type and text of each ordering column. A replacement loads the older records
-# too, which would all count as late.
+#: The newest adopted version: the name, type and text of each ordering column. A replacement loads the older records
+#: too, which would all count as late.
 NEWEST_ADOPTED = _declare("adopted", _parse_list, replace=DROP, copy=DERIVE, export=KEEP, rebuild=DERIVE, repair=KEEP)
-# The columns that the table has gained during the trial, until the switch is complete.
+#: The columns that the table has gained during the trial, until the switch is complete.
 GAINED_COLUMNS = _declare(
     "gained.columns", _parse_columns, replace=KEEP, copy=KEEP, export=KEEP, rebuild=KEEP, repair=KEEP
 )
-# The fields of `IgnoredColumns`: what a comparison with the old job's table leaves out.
+#: The columns that a comparison with the old job's table leaves out, with their ``reasons``. ``is_proposed`` says that
+#: the sources were examined, and ``is_declined`` that the user emptied the list.
 IGNORED_COLUMNS = _declare(
     "ignored.columns", _parse_object, replace=KEEP, copy=KEEP, export=KEEP, rebuild=KEEP, repair=KEEP
 )
 
 # The published table. It stays with the old topic unless a copy takes it over.
 
-# The Delta id of the table that the topic owns.
+#: The Delta id of the table that the topic owns.
 OWNED_TABLE = _declare("published", str, replace=KEEP, copy=DERIVE, export=DROP, rebuild=KEEP, repair=KEEP)
-# The fields of a `Publisher`.
+#: The ``uuid``, ``origin`` and ``time_columns`` of the publishes to that table.
 PUBLISHER = _declare("publisher", _parse_object, replace=KEEP, copy=DERIVE, export=DROP, rebuild=KEEP, repair=KEEP)
-# The tables that the topic published to before the recorded one. An erasure searches them.
+#: The tables that the topic published to before the recorded one. An erasure searches them.
 FORMER_TABLES = _declare("former.tables", _parse_list, replace=KEEP, copy=DROP, export=DROP, rebuild=KEEP, repair=KEEP)
-# The ids of the topics that this one has replaced under the same name, and whose table it may take over.
+#: The ids of the topics that this one has replaced under the same name, and whose table it may take over.
 PREDECESSORS = _declare(
     "predecessors", _parse_words, replace=DERIVE, copy=DROP, export=DROP, rebuild=DERIVE, repair=KEEP
 )
-# The columns that those topics published.
+#: The columns that those topics published.
 FORMER_COLUMNS = _declare(
     "former.columns", _parse_list, replace=DERIVE, copy=DROP, export=DROP, rebuild=DERIVE, repair=KEEP
 )
-# The new names of those that were renamed.
+#: The new names of those that were renamed.
 RENAMED_COLUMNS = _declare(
     "renamed.columns", _parse_object, replace=DERIVE, copy=DROP, export=DROP, rebuild=DERIVE, repair=KEEP
 )
-# The roots between which the user has moved the table. One lake that two hosts mount at different paths has this list
-# under both, so both may publish. The original of a copied lake does not have it.
+#: The roots between which the user has moved the table. One lake that two hosts mount at different paths has this list
+#: under both, so both may publish. The original of a copied lake does not have it.
 ACCEPTED_ROOTS = _declare("roots", _parse_list, replace=KEEP, copy=KEEP, export=DROP, rebuild=KEEP, repair=KEEP)
 
-# The history table. These are its `OWNED_TABLE`, `PUBLISHER` and `FORMER_TABLES`.
+# The history table.
 
+#: Like ``published``, for the history table.
 OWNED_HISTORY = _declare("periods.table", str, replace=KEEP, copy=DERIVE, export=DROP, rebuild=KEEP, repair=KEEP)
+#: Like ``publisher``, for the history table. It also has the ``period_columns``.
 HISTORY_PUBLISHER = _declare(
     "periods.publisher", _parse_object, replace=KEEP, copy=DERIVE, export=DROP, rebuild=KEEP, repair=KEEP
 )
+#: Like ``former.tables``, for the history table.
 FORMER_HISTORY_TABLES = _declare(
     "periods.former.tables", _parse_list, replace=KEEP, copy=DROP, export=DROP, rebuild=KEEP, repair=KEEP
 )

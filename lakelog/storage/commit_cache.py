@@ -8,6 +8,10 @@ watches. It then acts like a slow process, whose reads the guard in each commit 
 * with any write of the run, unless that is known to be the very next commit of a watched table;
 * for a table, when one that was watched before it is read again. The latest table comes before the log, so that its
   merge progress is never newer than the log end.
+
+A run's own append and merge update the cached values, which hands them to the next step. The published table has no
+guard, so a run reads it just before publishing. Wrap code in `read_afresh` if its safety depends on reading after
+something else has happened.
 """
 
 from __future__ import annotations

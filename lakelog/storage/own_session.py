@@ -2,6 +2,10 @@
 
 Lakes and topics store the user's session, and pass it through `resolve` on each use. Inside a *scope*, that gives a
 clone which belongs to the thread until the scope ends. The next scope sees what the user has changed in between.
+
+Each public method, each run or cycle, and each thread of a run opens a scope. ``log.spark``, ``topic.spark`` and
+``lake.spark`` then give the clone, so do not keep them beyond it. A classic clone is new each time. A Spark Connect
+clone is reused until the user's session changes.
 """
 
 from __future__ import annotations

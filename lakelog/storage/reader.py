@@ -8,6 +8,11 @@ wherever there is a session.
 In the cost notes of other modules, a "metadata query" is one read through this interface.
 
 Reads here only inform a decision. The guard inside each commit checks the decision again in the same transaction.
+
+During a run, delta-rs also serves the tables of Spark's own catalog, whose directories `catalog_files` looks up. Where
+it applies, it picks the files for a merge too. Spark then reads a few files as plain Parquet, which saves the jobs that
+replay the Delta log. Delta itself reads any selection with a deletion vector, tables with column mapping or widened
+types, and everything that a commit depends on.
 """
 
 from __future__ import annotations

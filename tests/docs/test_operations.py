@@ -60,8 +60,12 @@ def follow(cli, tmp_path, monkeypatch):
     return follow_block
 
 
-def read_blocks(page, language):
-    return [block.text for block in parse_blocks(read_page(f"docs/guides/{page}.md")) if block.language == language]
+def read_section(page, heading):
+    return read_page(f"docs/guides/{page}.md").split(f"\n## {heading}\n")[1].partition("\n## ")[0]
+
+
+def read_blocks(page, heading, language):
+    return [block.text for block in parse_blocks(read_section(page, heading)) if block.language == language]
 
 
 def deliver(name, rows):
@@ -75,7 +79,8 @@ def read_orders():
 
 
 def test_back_up_move_and_return(follow, cli, tmp_path, monkeypatch):
-    back_up, move = read_blocks("backup", "sh")
+    (back_up,) = read_blocks("repair", "Back up a lake", "sh")
+    (move,) = read_blocks("repair", "Move a lake", "sh")
     Path("shop/suites").mkdir(parents=True)
     monkeypatch.chdir("shop")
     Path("lakelog.toml").write_text(CONFIG + ITEMS)
@@ -122,11 +127,11 @@ def test_troubleshooting_commands(follow, cli):
     deliver("1.csv", "1001,10")
     for command in ("apply", 'run orders --wait "30 minutes"'):
         run(cli, command)
-    (commands,) = read_blocks("troubleshooting", "sh")
+    (commands,) = read_blocks("monitoring", "Troubleshooting", "sh")
     explained = follow(commands)
     assert explained.code == 0
     assert "1.csv" in explained.out
-    for command in re.findall(r"`lakelog (.*?)`", read_page("docs/guides/troubleshooting.md")):
+    for command in re.findall(r"`lakelog (.*?)`", read_section("monitoring", "Troubleshooting")):
         run(cli, command)
 
 
@@ -168,7 +173,7 @@ def test_kafka_needs_no_consumer_group(follow, cli, spark, tmp_path, monkeypatch
 
 @pytest.mark.integration
 def test_postgresql_privileges_suffice_and_a_slot_survives_a_backup(follow, cli):
-    reading, slot = read_blocks("privileges", "sql")
+    reading, slot = read_blocks("databases", "Privileges", "sql")
     with PostgreSQL() as server:
         server.execute(
             """CREATE ROLE lakelog LOGIN; CREATE SCHEMA sales;

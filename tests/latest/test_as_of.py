@@ -14,7 +14,7 @@ from tests.docs.pages import find_block
 
 pytestmark = pytest.mark.long
 
-PAGE = "docs/reference/history.md"
+PAGE = "docs/guides/history.md"
 START = datetime.date(2023, 3, 1)
 DAYS = 16
 KEYS = 40

@@ -1,4 +1,8 @@
-"""Every kind of source keeps the same promises. Select one with ``-k``, as in ``-m "" -k kafka``."""
+"""Every kind of source keeps the same promises. Select one with ``-k``, as in ``-m "" -k kafka``.
+
+The stories are written once, in `incidents.contract`, and use the incident test's feeds. ``EXEMPT`` has a reason for
+each promise that cannot apply to a source.
+"""
 
 import contextlib
 from pathlib import Path
@@ -78,7 +82,7 @@ def test_expired_input_is_not_lost(contract):
 
 
 def test_manual_has_the_same_cells():
-    page = Path(__file__).parents[2].joinpath("docs/reference/sources.md").read_text()
+    page = Path(__file__).parents[2].joinpath("docs/reference/limits.md").read_text()
     rows = [[cell.strip() for cell in line.split("|")[1:-1]] for line in page.splitlines() if line.startswith("| ")]
     table = {row[0]: row[1:] for row in rows if len(row) == 1 + len(SOURCES)}
     exempt = {

@@ -1,4 +1,9 @@
-"""Start a run from its settings. The CLI, the jobs and Python callers all come through here."""
+"""Start a run from its settings. The CLI, the jobs and Python callers all come through here.
+
+The previous report's ``schedule`` says until when its findings hold. If they do, and the table versions and settings
+are unchanged, the topic is idle: `steps.IDLE_STEPS` repeat those findings until a step does any work. Otherwise a step
+first tries to rule out work from metadata, and only then calls `RunContext.start_spark`.
+"""
 
 from __future__ import annotations
 

@@ -2,6 +2,13 @@
 
 The configuration looks the same whoever chose the value, so a setup records that in a property of the log. The
 warnings that were given are part of the source's position, and are therefore committed together with their version.
+
+| Value | A run warns |
+|---|---|
+| A guessed ``ignore`` | At the first removal |
+| An ``ignore`` that no setup has recorded | At the first update or overwrite of a table whose keys do not repeat |
+| A ``delete`` that is not confirmed | At the first deleted keys, and each time if ``adopt`` may have chosen it |
+| Any ``delete`` | If a removal deletes keys while other keys repeat |
 """
 
 from __future__ import annotations

@@ -1,4 +1,15 @@
-"""Tell a table of events, whose old rows are trimmed, from a table of current rows, whose removed rows are deletes."""
+"""Tell a table of events, whose old rows are trimmed, from a table of current rows, whose removed rows are deletes.
+
+There are two signs of events: a delete condition or change format, and repeated keys.
+
+| Signs | ``init`` chooses | Without the setting, a version that deletes keys |
+|---|---|---|
+| None | ``delete`` | Loads, with a warning the first time |
+| One | ``ignore``, unless the history shows an update or an overwrite | Loads with a warning |
+| Both | ``ignore`` | Stops with SOURCE_REWRITTEN |
+
+Where ``init`` would choose ``delete``, ``adopt`` asks `old_job`. `guesses` decides which later removals get a warning.
+"""
 
 from __future__ import annotations
 

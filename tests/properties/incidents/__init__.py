@@ -3,4 +3,14 @@
 Sequences are planned without Spark: `sources` describes the sources, `model` a topic, `operations` what each operation
 does to it, and `sequences` their order. `episode` then plays a plan, with `feeds` to deliver the input and `operators`
 to use the CLI or Python. `contract` has the stories of the promises that need other input, such as a bad record.
+
+If an operation would do nothing, the plan first prepares it: the pair ``copy undo`` is played as ``copy load revert
+undo``. `test_incident_plans` checks that each operation takes effect for each source or has a reason in ``EXEMPT``, and
+that no pair is missing. `test_soft_incidents` plays the same operations on topics with soft deletes.
+
+| To add | Change |
+|---|---|
+| A source | ``SOURCES`` in `sources`, a feed in `feeds`, and ``FIXED`` in `sequences` |
+| An operation | A function in `operations`, a method of ``Episode``, and ``EVERY_OPERATION`` in `sequences` |
+| A table for readers | A function of ``Model.shown``, and a comparison in ``Episode`` |
 """

@@ -1,4 +1,9 @@
-"""Append small batches to a topic without Spark."""
+"""Append small batches to a topic without Spark.
+
+This shares offset assignment, control rows, tokens, name matching and text patterns with the Spark writer. In place of
+the guard, it commits exactly the version after the one that it read: under the table lock on a local disk, and with a
+conditional put in an object store. On S3, Spark must therefore commit through ``ConditionalLogStore.java``.
+"""
 
 from __future__ import annotations
 
