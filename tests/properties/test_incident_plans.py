@@ -9,8 +9,9 @@ import pytest
 from tests.properties.incidents import operations, sources
 from tests.properties.incidents.episode import Episode
 from tests.properties.incidents.operations import DAMAGES, OPERATIONS
+from tests.properties.incidents.options import OPTIONS
 from tests.properties.incidents.sequences import list_legs, plan, plan_every_operation, plan_fixed, plan_leg
-from tests.properties.incidents.sources import EXEMPT, SOURCES
+from tests.properties.incidents.sources import EXEMPT, EXEMPT_DELIVERIES, EXEMPT_OPTIONS, RETENTION, SOURCES
 
 # What each operation must change in the model. A compaction, a copy and a repair must leave the rows alone.
 EFFECTS = {
@@ -73,6 +74,28 @@ def test_fixed_sequences_share_out_the_operations_and_damages():
     plans = [plan_fixed(source) for source in SOURCES]
     assert set().union(*map(list_effective, plans)) == OPERATIONS.keys() - {"recover", "undo"}
     assert {step.argument for planned in plans for step in planned.steps if step.name == "repair"} == set(DAMAGES)
+
+
+def test_each_pair_of_options_meets_in_ci():
+    dealt = [plan_fixed(source).start.options for source in SOURCES]
+    assert [pair for pair in itertools.combinations(OPTIONS, 2) if not any(hand >= set(pair) for hand in dealt)] == []
+    # CI also plays several sources without each option.
+    assert all(sum(option not in hand for hand in dealt) >= 3 for option in OPTIONS)
+
+
+@pytest.mark.parametrize("source", SOURCES, ids=lambda source: source.name)
+def test_each_source_meets_each_option_or_is_exempt(source):
+    plans = [plan_fixed(source, is_dealt=is_dealt) for is_dealt in (True, False)]
+    exempt = {option for (option, other), reason in EXEMPT_OPTIONS.items() if other == source and reason}
+    assert plans[0].start.options | plans[1].start.options == set(OPTIONS) - exempt
+
+
+@pytest.mark.parametrize("source", SOURCES, ids=lambda source: source.name)
+def test_each_source_gets_the_deliveries_that_change_no_row_or_is_exempt(source):
+    """The step ``idle`` makes every such delivery that is not exempt, apart from a retention, and then runs."""
+    names = [step.name for step in plan_fixed(source).steps]
+    assert "idle" in names
+    assert (("archive", "idle") in itertools.pairwise(names)) == ((RETENTION, source) not in EXEMPT_DELIVERIES)
 
 
 def test_tour_has_every_ordered_pair_of_operations():

@@ -7,6 +7,7 @@ in effect. A quantity is 100 times the number of its delivery plus its key, exce
 from dataclasses import replace
 
 from tests.properties.incidents.model import Change, find_winners
+from tests.properties.incidents.options import UNWANTED
 from tests.properties.incidents.sources import CURRENT_ROWS, DUMPS, FILES, LAST_BATCH, ORDERED, UNORDERED
 
 SHARED_KEYS = range(6)
@@ -36,6 +37,17 @@ def deliver(model, random):
             # The revision shows that this is old. So does being in a dump or an overwrite.
             old.append(_build_change(number, key, rev))
     return replace(model, deliveries=(*model.deliveries, (*changes, *old)), erased=model.erased.union(old))
+
+
+def list_unwanted(model):
+    """Map each option that keeps rows out to such a row of the newest delivery. The model never has them."""
+    number = len(model.deliveries) - 1
+    return {
+        option: Change(100 * number + digits, 100 * number + digits, 1000 * (number + 1), "U")
+        for option, digits in UNWANTED.items()
+        # A database is first copied before its table's options can be set.
+        if option in model.options and number
+    }
 
 
 def _build_change(number, key, rev, op="U"):

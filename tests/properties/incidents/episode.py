@@ -5,9 +5,18 @@ import time
 from collections import Counter
 from pathlib import Path
 
-from deltalake import DeltaTable
-
-from tests.properties.incidents.sources import FILES, LAST_BATCH
+from tests.properties.incidents.deliveries import list_unwanted
+from tests.properties.incidents.model import compute_inserted
+from tests.properties.incidents.operators import read_rows
+from tests.properties.incidents.options import INSERT_ONLY, QUALITY, Layout
+from tests.properties.incidents.sources import (
+    EMPTY,
+    EXEMPT_DELIVERIES,
+    FILES,
+    LAST_BATCH,
+    MAINTENANCE,
+    RESEND,
+)
 from tests.recovery.repair.damages import find_data_file
 
 REQUEUE_ADVICE = re.compile("To keep them in the table, run `(.*?)`")
@@ -20,12 +29,17 @@ class Episode:
         model: The model before the current step.
         points: The names by which a restore accepts each state of the model's timeline.
         undo_command: What the last restore, revert or undo has printed.
+        shown: The loads that have been published. A replaced topic leaves the tables alone until it has run.
+        is_replaced: The topic has been replaced, so it may have read several deliveries at once, or only their result.
     """
 
     def __init__(self, operator, feed, plan):
         self.operator = operator
         self.feed = feed
         self.plan = plan
+        self.layout = feed.layout = Layout(plan.start.options)
+        self.shown = ()
+        self.is_replaced = False
         self.model = plan.start
         self.points = []
         self.undo_command = None
@@ -52,13 +66,13 @@ class Episode:
 
     # ---- the operations ----
 
-    def setup(self, _, after):
+    def setup(self, _, after, **keywords):
         self._deliver(after)
         source = after.source
         if source.is_adopted:
-            self.operator.adopt(self.feed.location, source.kind, after.shown)
+            self.operator.adopt(self.feed.location, source.kind, after.shown, **keywords)
         else:
-            self.operator.init(self.feed.location, source.kind, **self.feed.options)
+            self.operator.init(self.feed.location, source.kind, **self.feed.options, **keywords)
         self.operator.run()
 
     def run(self, _, after):
@@ -69,6 +83,15 @@ class Episode:
     def load(self, _, after):
         self._deliver(after)
         self.run(None, after)
+        if rejected := list_unwanted(after).get(QUALITY):
+            rows = read_rows(self.operator.folder / "quarantine")
+            assert rejected.qty in [row["value"]["qty"] for row in rows if row["value"]]
+
+    def idle(self, _, after):
+        for name in (RESEND, EMPTY, MAINTENANCE):
+            if (name, after.source) not in EXEMPT_DELIVERIES:
+                getattr(self.feed, name)(after)
+        self.operator.run()
 
     def pause(self, _, after):
         self.operator.pause()
@@ -106,10 +129,11 @@ class Episode:
     def undo(self, _, after):
         self.undo_command = self._follow(self.undo_command)["undo"]
 
-    def replace(self, _, after):
+    def replace(self, _, after, **keywords):
+        self.is_replaced = True
         source = after.source
         uuid = self.operator.topic.uuid
-        said = self.operator.init(self.feed.location, source.kind, replace=True, **self.feed.options)
+        said = self.operator.init(self.feed.location, source.kind, replace=True, **self.feed.options, **keywords)
         self.story += [f"  {warning}" for warning in re.findall("Warning: .*", said)]
         assert self.operator.topic.uuid != uuid
         if source.keeps == FILES:
@@ -129,7 +153,7 @@ class Episode:
 
     def compact(self, _, after):
         self.operator.compact()
-        keys = Counter(row["key"]["id"] for row in self.operator.topic.read().toArrow().to_pylist())
+        keys = Counter(self.layout.read_key(key) for key in self.operator.topic.read().toArrow()["key"].to_pylist())
         assert set(keys.values()) == {1}, f"The compacted log has these numbers of records by key: {keys}"
 
     def erase(self, key, after):
@@ -143,7 +167,7 @@ class Episode:
     # ---- what they share ----
 
     def _deliver(self, after):
-        self.feed.deliver(len(after.deliveries) - 1, after.deliveries[-1])
+        self.feed.deliver(len(after.deliveries) - 1, [*after.deliveries[-1], *list_unwanted(after).values()])
 
     def _follow(self, command):
         self.story.append(f"  {command}")
@@ -164,14 +188,26 @@ class Episode:
         actual = self.operator.read_published()
         assert actual == model.rows, f"The published table has {actual}, and the model {model.rows}."
         assert self.operator.is_paused() == model.is_paused
+        if not model.is_reloading:
+            self.shown = model.state.loads
+        if INSERT_ONLY in model.options:
+            self._compare_inserted(model)
         if model.erased and self.operator.folder:
             self._search_for_erased(model)
+
+    def _compare_inserted(self, model):
+        actual = {key: born for key, born, *_ in self.operator.read_published("born")}
+        if self.is_replaced:
+            delivered = (*model.shown, *model.list_delivered(model.numbers))
+            assert set(actual.items()) <= {change[:2] for change in delivered}
+        else:
+            assert actual == compute_inserted(model, self.shown)
 
     def _search_for_erased(self, model):
         """Look for the erased values in the current rows of the topic's own tables."""
         erased = {(change.id, change.qty) for change in model.erased}
         for table in self.operator.folder.iterdir():
             if table.name not in ("published", "history") and (table / "_delta_log").is_dir():
-                rows = DeltaTable(table).to_pyarrow_table(columns=["key", "value"]).to_pylist()
-                stored = {(row["key"]["id"], row["value"]["qty"]) for row in rows if row["key"] and row["value"]}
+                rows = [row for row in read_rows(table) if row["key"] and row["value"]]
+                stored = {(self.layout.read_key(row["key"]), row["value"]["qty"]) for row in rows}
                 assert not stored & erased, f"{table} has erased values."

@@ -3,26 +3,40 @@
 For the contract, a feed also adds the column ``note``, sends a bad record, and expires what it has delivered.
 """
 
+import csv
 import datetime
 import json
 import re
+import uuid
 from typing import ClassVar
 
+import pyarrow
 from deltalake import DeltaTable
+from pyspark.sql import functions as F
 
+from tests.properties.incidents import sources
 from tests.properties.incidents.model import Change
-from tests.properties.incidents.sources import DUMPS
+from tests.properties.incidents.options import Layout
 from tests.sources.kafka import topics
 
 FIRST_DAY = datetime.date(2024, 1, 1)
-COLUMNS = "id BIGINT, qty BIGINT, rev BIGINT, op STRING"
-KEY_SHIFT = 1000
+# A change for its columns alone.
+ANY_CHANGE = Change(0, 0, 0, "U")
+TEXT_COLUMNS = ("region", "op", "note")
 
 
 class Feed:
-    """What all feeds have: a ``location``, and the ``options`` of ``init`` beside the key, order and deletes."""
+    """What all feeds have: a ``location``, and the ``options`` of ``init`` beside the key, order and deletes.
+
+    The methods in `sources.IDLE_DELIVERIES` take the model. A source of events resends the first delivery's last
+    change, whose key no other delivery has, so that it does not matter which of the two a revert or a retention leaves.
+    """
 
     options: ClassVar[dict] = {}
+    layout = Layout()
+
+    def _to_events(self, changes, note=None):
+        return [self.layout.to_event(change) | ({"note": note} if note else {}) for change in changes]
 
 
 class Folder(Feed):
@@ -32,7 +46,7 @@ class Folder(Feed):
         folder.mkdir()
         self.folder = folder
         self.location = str(folder)
-        self.width = 2 if kind == DUMPS else len(Change._fields)
+        self.left_out = ("rev", "op") if kind == sources.DUMPS else ()
 
     def name(self, number):
         return f"orders_{FIRST_DAY + datetime.timedelta(number)}.csv"
@@ -42,9 +56,17 @@ class Folder(Feed):
         return self.name(number)
 
     def deliver(self, number, changes, note=None):
-        rows = [(*Change._fields, "note"), *((*change, note) for change in changes)]
-        lines = [",".join(map(str, row if note else row[: self.width])) + "\n" for row in rows]
-        (self.folder / self.name(number)).write_text("".join(lines))
+        self._write(self.name(number), changes, note)
+
+    def deliver_nothing(self, model):
+        self._write(self.name(max(model.numbers)).replace(".csv", "_empty.csv"), [])
+
+    def resend(self, model):
+        """Upload the newest remaining file again."""
+        path = self.folder / self.name(max(model.numbers - model.gone))
+        content = path.read_bytes()
+        path.unlink()
+        path.write_bytes(content)
 
     def archive(self, numbers):
         for number in numbers:
@@ -56,6 +78,13 @@ class Folder(Feed):
 
     def expire(self, deliveries):
         self.archive(range(len(deliveries)))
+
+    def _write(self, name, changes, note=None):
+        columns = [column for column in self._to_events([ANY_CHANGE], note)[0] if column not in self.left_out]
+        with (self.folder / name).open("w") as file:
+            writer = csv.DictWriter(file, columns, extrasaction="ignore", lineterminator="\n")
+            writer.writeheader()
+            writer.writerows(self._to_events(changes, note))
 
 
 class KafkaTopic(Feed):
@@ -75,9 +104,11 @@ class KafkaTopic(Feed):
         return load.id
 
     def deliver(self, number, changes, note=None):
-        added = {"note": note} if note else {}
-        self._send(*(json.dumps(change._asdict() | added) for change in changes))
+        self._send(*map(json.dumps, self._to_events(changes, note)))
         self.ends[number] = self.sent
+
+    def resend(self, model):
+        self._send(*map(json.dumps, self._to_events(model.deliveries[0][-1:])))
 
     def archive(self, numbers):
         topics.truncate(self.broker, "orders", {0: self.ends[max(numbers)]})
@@ -110,12 +141,23 @@ class DeltaEvents(Feed):
         self._commit(number, changes, note)
         self.versions[number] = self._open().version()
 
+    def deliver_nothing(self, model):
+        # Delta drops a write without rows unless it has a transaction id.
+        self._write(self._to_frame([]), txnAppId=uuid.uuid4().hex, txnVersion=0)
+
+    def maintain(self, model):
+        """Write the rows again without a change, as OPTIMIZE does if there are several files."""
+        self._write(self.spark.table(self.table), "overwrite", dataChange=False)
+
+    def resend(self, model):
+        self._write(self._to_frame(model.deliveries[0][-1:]))
+
     def archive(self, numbers):
         self.spark.sql(f"DELETE FROM {self.table} WHERE qty < {100 * (max(numbers) + 1)}")
         self._vacuum()
 
     def deliver_bad_record(self):
-        self._write(self._to_frame([(None, 1, 1, "U")]))
+        self._write(self._to_frame([Change(0, 1, 1, "U")]).withColumn("id", F.lit(None).cast("bigint")))
 
     def expire(self, deliveries):
         self.archive(range(len(deliveries)))
@@ -124,11 +166,12 @@ class DeltaEvents(Feed):
         self._write(self._to_frame(changes, note))
 
     def _to_frame(self, changes, note=None):
-        rows = self.spark.createDataFrame(changes, COLUMNS).coalesce(1)
-        return rows.selectExpr("*", f"'{note}' AS note") if note else rows
+        columns = self._to_events([ANY_CHANGE], note)[0]
+        schema = pyarrow.schema({name: "string" if name in TEXT_COLUMNS else "int64" for name in columns})
+        return self.spark.createDataFrame(pyarrow.Table.from_pylist(self._to_events(changes, note), schema)).coalesce(1)
 
-    def _write(self, rows, mode="append"):
-        writer = rows.write.format("delta").mode(mode).option("mergeSchema", True)
+    def _write(self, rows, mode="append", **options):
+        writer = rows.write.format("delta").mode(mode).options(mergeSchema=True, **options)
         writer.save(self.location) if "/" in self.location else writer.saveAsTable(self.location)
 
     def _open(self):
@@ -142,19 +185,6 @@ class DeltaEvents(Feed):
         self._open().vacuum(0, dry_run=False, enforce_retention_duration=False, full=True)
 
 
-class TransformedEvents(DeltaEvents):
-    """A Delta table of events whose keys only a transform tells."""
-
-    options: ClassVar[dict] = {"transform": f"{__name__}:restore_keys"}
-
-    def _commit(self, number, changes, note):
-        super()._commit(number, [change._replace(id=change.id + KEY_SHIFT) for change in changes], note)
-
-
-def restore_keys(rows):
-    return rows.withColumn("id", rows["id"] - KEY_SHIFT)
-
-
 class StagingTable(DeltaEvents):
     """A Delta table that each delivery overwrites."""
 
@@ -162,6 +192,9 @@ class StagingTable(DeltaEvents):
 
     def archive(self, numbers):
         self._vacuum()
+
+    def resend(self, model):
+        self._write(self.spark.table(self.table), "overwrite")
 
     def _commit(self, number, changes, note):
         self._write(self._to_frame(changes, note), "overwrite")
@@ -179,6 +212,9 @@ class DeltaRows(DeltaEvents):
     def archive(self, numbers):
         self._vacuum()
 
+    def resend(self, model):
+        self._merge(self._to_frame(model.deliveries[0][-1:]))
+
     def _commit(self, number, changes, note):
         rows = self._to_frame(drop_late(changes, self.revisions), note)
         if not number:
@@ -187,8 +223,12 @@ class DeltaRows(DeltaEvents):
             return
         if note:
             self.spark.sql(f"ALTER TABLE {self.table} ADD COLUMN note STRING")
+        self._merge(rows)
+
+    def _merge(self, rows):
+        same_key = " AND ".join(f"t.{name} <=> s.{name}" for name in self.layout.key_columns)
         self.spark.sql(
-            f"""MERGE INTO {self.table} t USING {{rows}} s ON t.id = s.id
+            f"""MERGE INTO {self.table} t USING {{rows}} s ON {same_key}
             WHEN MATCHED AND s.op = 'D' THEN DELETE WHEN MATCHED THEN UPDATE SET *
             WHEN NOT MATCHED AND s.op != 'D' THEN INSERT *""",
             rows=rows,
@@ -199,18 +239,27 @@ class DatabaseTable(Feed):
     """A PostgreSQL table, to which each delivery is a transaction."""
 
     def __init__(self, server):
-        server.execute("CREATE TABLE orders (id bigint PRIMARY KEY, qty bigint, rev bigint)")
         self.server = server
         self.location = server.url
         self.revisions = {}
 
     def deliver(self, number, changes, note=None):
         statements = ["ALTER TABLE orders ADD note text"] if note else []
+        if not number:
+            columns = ", ".join(f"{name} bigint" for name in self.layout.to_row(ANY_CHANGE))
+            statements.append(f"CREATE TABLE orders ({columns}, PRIMARY KEY (id))")
         for change in drop_late(changes, self.revisions):
             statements.append(f"DELETE FROM orders WHERE id = {change.id}")
             if change.op != "D":
-                statements.append(f"INSERT INTO orders VALUES {(*change[:3], note) if note else change[:3]}")
+                values = tuple(self.layout.to_row(change).values())
+                statements.append(f"INSERT INTO orders VALUES {(*values, note) if note else values}")
         self.server.execute("; ".join(["BEGIN", *statements, "COMMIT"]))
+
+    def maintain(self, model):
+        self.server.execute("VACUUM FULL orders")
+
+    def resend(self, model):
+        self.server.execute("UPDATE orders SET qty = qty")
 
 
 def drop_late(changes, revisions):
@@ -218,3 +267,12 @@ def drop_late(changes, revisions):
     applied = [change for change in changes if change.rev > revisions.get(change.id, 0)]
     revisions.update({change.id: change.rev for change in applied})
     return applied
+
+
+DELTA_FEEDS = {
+    sources.DELTA_EVENTS: DeltaEvents,
+    sources.DELTA_ROWS: DeltaRows,
+    sources.STAGING: StagingTable,
+    sources.TRANSFORM: DeltaEvents,
+    sources.ADOPTED: DeltaEvents,
+}

@@ -1,22 +1,15 @@
 """Play a plan on a topic that also publishes its history, and compare that table with `periods` after each step."""
 
+import itertools
 from pathlib import Path
 
-from deltalake import DeltaTable
-
-from lakelog.model.hints import spell_cli
 from tests.printed import find_commands, split_command
 from tests.properties.incidents.episode import Episode
-from tests.properties.incidents.operators import KEYWORDS
+from tests.properties.incidents.operators import read_rows
 from tests.properties.incidents.periods import Period, compute_periods, order_periods
-from tests.properties.incidents.sources import DUMP_FOLDER, FOLDER
+from tests.properties.incidents.sources import DUMPS, EVENTS, FILES, ORDERED
 from tests.recovery.repair.damages import find_data_file
 
-# The options of ``init``. Dumps are dated by their names, and the other folder's periods by their revisions.
-SOURCES = {
-    DUMP_FOLDER: {"history": True},
-    FOLDER: {"history": True, "settings": {"history.time": "false"}},
-}
 # Readers never have to look elsewhere, not even after a copy.
 TABLE = Path("lake/orders/history")
 
@@ -25,28 +18,31 @@ class HistoryEpisode(Episode):
     """Plays one plan in a terminal.
 
     Attributes:
-        shown: The loads whose periods have been published.
-        is_complete: False if a repair has given up periods. The model cannot tell which, as it knows no files.
+        is_complete: False if the model cannot tell the earlier periods, such as those that a repair has given up.
     """
 
-    shown = ()
     is_complete = True
 
+    @property
+    def keeps_deliveries(self):
+        """Whether the source has each delivery. Its periods then have bounds that the model knows."""
+        return self.plan.source.keeps in (FILES, EVENTS)
+
     def setup(self, _, after):
-        self.feed.options = SOURCES[after.source]
-        super().setup(None, after)
-        self.feed.options = {}
+        """Let revisions be the bounds, where the source has them for deletes too. Files are dated by their names."""
+        has_revisions = self.keeps_deliveries and after.source.kind == ORDERED
+        super().setup(None, after, settings={"history.time": "false"} if has_revisions else None)
 
     def replace(self, _, after):
         """A replacement that loses periods must be refused at first. One that has all its input must not be."""
         model = self.model
-        if not model.is_reloading:
+        is_known = self.is_complete and self.keeps_deliveries and not model.source.is_adopted
+        if is_known and not model.is_reloading:
             remaining = [load for load in self.shown if load.numbers - model.gone]
-            if self.is_complete and set(self._read_periods()) - set(compute_periods(model, remaining)):
+            if set(self._read_periods()) - set(compute_periods(model, remaining)):
                 self._expect_refusal()
-            has_all_input = self.is_complete and not model.gone and not model.copies
-            self.feed.options = {} if has_all_input else {"confirm": True}
-        super().replace(None, after)
+        has_all_input = is_known and not model.gone and not model.copies
+        super().replace(None, after, confirm=None if has_all_input else True)
 
     def compact(self, _, after):
         """The cleaner leaves the log alone."""
@@ -71,30 +67,42 @@ class HistoryEpisode(Episode):
         self.is_complete = self.is_complete and not result.code
 
     def _expect_refusal(self):
-        options = KEYWORDS[self.model.source.kind]
-        command = spell_cli("init", self.operator.name, self.feed.location, key_columns="id", replace=True, **options)
+        command = self.operator.spell_init(self.feed.location, self.model.source.kind, replace=True)
         result = self.operator.cli(["--yes", *split_command(command)])
         assert result.code == 4, result
         assert "topic copy" in result.err
 
     def _read_periods(self):
-        rows = DeltaTable(TABLE).to_pyarrow_table().to_pylist()
+        rows = read_rows(TABLE)
         assert all(row["_is_current"] == (row["_valid_to"] is None) for row in rows)
-        assert len({(row["id"], row["_period_id"]) for row in rows}) == len(rows)
-        periods = (Period(row["id"], row["qty"], row["_valid_from"], row["_valid_to"]) for row in rows)
-        return sorted(periods, key=order_periods)
+        assert len({(self.layout.read_key(row), row["_period_id"]) for row in rows}) == len(rows)
+        return sorted(map(self._to_period, rows), key=order_periods)
+
+    def _to_period(self, row):
+        bounds = map(self.layout.read_revision, (row["_valid_from"], row["_valid_to"]))
+        return Period(self.layout.read_key(row), row["qty"], *bounds)
+
+    def _knows_reloaded_periods(self, model):
+        """Return whether the model can date what a replacement has read and requeued."""
+        has_requeued = any(not load.numbers for load in model.state.loads)
+        is_dated = model.source.kind in (ORDERED, DUMPS) and not model.is_soft
+        return self.keeps_deliveries and (is_dated or not has_requeued)
 
     def _compare(self, model):
         super()._compare(model)
         # A replaced topic leaves the table alone until it has loaded its source, and then writes all of it.
-        if not model.is_reloading:
-            self.shown = model.state.loads
-            self.is_complete = self.is_complete or self.model.is_reloading
+        if self.model.is_reloading and not model.is_reloading:
+            self.is_complete = self._knows_reloaded_periods(model)
         actual = self._read_periods()
-        if self.is_complete:
-            expected = compute_periods(model, self.shown)
-            assert actual == expected, f"The history table has {actual}, and the model {expected}."
-        else:
-            assert [period[:2] for period in actual if period.end is None] == model.rows
-            known = {change[:2] for change in model.list_delivered(model.numbers) if change not in model.erased}
-            assert {period[:2] for period in actual} <= known
+        for period, following in itertools.pairwise(actual):
+            assert period.id != following.id or period.start <= period.end <= following.start, actual
+        if not self.is_complete:
+            live = [row[:2] for row in model.rows if not (model.is_soft and row[2])]
+            assert [period[:2] for period in actual if period.end is None] == live
+            known = (*model.shown, *model.list_delivered(model.numbers))
+            assert {period[:2] for period in actual} <= {change[:2] for change in known if change not in model.erased}
+            return
+        expected = compute_periods(model, self.shown)
+        if not self.keeps_deliveries:
+            actual, expected = ([(*period[:2], period.end is None) for period in side] for side in (actual, expected))
+        assert actual == expected, f"The history table has {actual}, and the model {expected}."

@@ -7,6 +7,7 @@ and derives `Model.rows` from them. Another table for readers, such as a history
 from dataclasses import dataclass, replace
 from typing import NamedTuple
 
+from tests.properties.incidents.options import SOFT
 from tests.properties.incidents.sources import DUMPS, FILES, ORDERED, Source
 
 
@@ -59,6 +60,7 @@ class Model:
     """A source, its topic and the published table.
 
     Attributes:
+        options: The topic's options. Only soft deletes change `rows`.
         deliveries: The changes of each delivery. Its position is its number.
         gone: The deliveries that were archived, trimmed or vacuumed.
         shown: The changes that have been published.
@@ -72,6 +74,7 @@ class Model:
     """
 
     source: Source
+    options: frozenset[str] = frozenset()
     deliveries: tuple[tuple[Change, ...], ...] = ()
     gone: frozenset[int] = frozenset()
     state: State = State()
@@ -86,10 +89,14 @@ class Model:
     is_reloading: bool = False
 
     @property
+    def is_soft(self):
+        return SOFT in self.options
+
+    @property
     def rows(self):
         """The published table."""
         changes = [change for change in self.shown if change not in self.erased]
-        return (compute_soft_rows if self.source.is_soft else compute_rows)(self.source.kind, changes)
+        return (compute_soft_rows if self.is_soft else compute_rows)(self.source.kind, changes)
 
     @property
     def numbers(self):
@@ -106,7 +113,7 @@ class Model:
 
     def list_changes(self, state):
         """List the changes of a state in the order of their arrival. A dump replaces all before it."""
-        if self.source.kind == DUMPS and self.source.is_soft:
+        if self.source.kind == DUMPS and self.is_soft:
             return tuple(change for change in spell_out_deletes(state.loads) if change not in self.erased)
         loads = state.loads[-1:] if self.source.kind == DUMPS else state.loads
         return tuple(change for load in loads for change in load.changes if change not in self.erased)
@@ -158,6 +165,23 @@ def find_last_values(kind, changes):
             if change.op != "D":
                 upserts[change.id] = change
     return upserts
+
+
+def compute_inserted(model, loads):
+    """Map each published key to the quantity with which it was inserted. A soft delete does not end a row."""
+    kind = model.source.kind
+    changes = spell_out_deletes(loads) if kind == DUMPS else (change for load in loads for change in load.changes)
+    revisions = {}
+    inserted = {}
+    for change in changes:
+        if change in model.erased or (kind == ORDERED and change.rev < revisions.get(change.id, 0)):
+            continue
+        revisions[change.id] = change.rev
+        if change.op != "D":
+            inserted.setdefault(change.id, change.qty)
+        elif not model.is_soft:
+            inserted.pop(change.id, None)
+    return inserted
 
 
 def compute_soft_rows(kind, changes):

@@ -34,9 +34,9 @@ class Outcome(NamedTuple):
     model: Model
 
 
-def set_up(source, random):
+def set_up(source, random, options=frozenset()):
     """Return a topic after its first run. Reverting the first read of a table would take out the whole table."""
-    model = deliver(Model(source), random)
+    model = deliver(Model(source, options), random)
     loads = (Load(frozenset(), (MANUAL_ROW,)),) if source.is_adopted else ()
     return _run(replace(model, state=State(loads), is_reloading=True))
 
@@ -61,6 +61,12 @@ def load(model, random):
     """Deliver, end any pause, and run."""
     if _may_deliver(model):
         yield Outcome(None, _run(deliver(model, random)))
+
+
+def idle(model, random):
+    """Let the source deliver what changes no row, and run. See `sources.IDLE_DELIVERIES`."""
+    if not (model.waiting or model.is_paused or model.is_reloading):
+        yield Outcome(None, model)
 
 
 def pause(model, random):
@@ -146,7 +152,7 @@ def replace_topic(model, random):
     # Without an ordering column, a delete has nothing to defend itself with against older changes.
     lost = [change for change in winners if change not in from_source and (change.op != "D" or source.kind == ORDERED)]
     lost = [] if source.kind == DUMPS else lost
-    if source.is_soft:
+    if model.is_soft:
         flagged = _list_lost_flagged(model, from_source)
         lost = [*flagged, *(change for change in lost if change not in flagged)]
     loads = (Load(frozenset(), tuple(lost)),) if lost else ()

@@ -6,13 +6,16 @@ import warnings
 from pathlib import Path
 
 import pyarrow as pa
-from deltalake import DeltaTable, write_deltalake
+from deltalake import DeltaTable, QueryBuilder, write_deltalake
 
 from lakelog import Lake, LakelogWarning
 from lakelog.model.hints import spell_cli
 from tests.printed import split_command
-from tests.properties.incidents.model import find_winners
+from tests.properties.incidents import options
+from tests.properties.incidents.model import find_last_values, find_winners
+from tests.properties.incidents.options import Layout
 from tests.properties.incidents.sources import DUMPS, ORDERED, UNORDERED
+from tests.quality import folders
 from tests.sources.databases.replicas import LOGIN
 
 DELETES = "op = 'D'"
@@ -23,11 +26,18 @@ KEYWORDS = {
 }
 
 
+def read_rows(path):
+    """Read a table with delta-rs. Only its SQL applies deletion vectors."""
+    return pa.table(QueryBuilder().register("t", DeltaTable(path)).execute("SELECT * FROM t").read_all()).to_pylist()
+
+
 class Terminal:
     """Types commands in the working directory, and reads the published table with delta-rs."""
 
-    def __init__(self, cli):
+    def __init__(self, cli, chosen=frozenset()):
         self.cli = cli
+        self.options = chosen
+        self.layout = Layout(chosen)
         self.name = "orders"
         self.published = "lake/orders/published"
 
@@ -45,24 +55,92 @@ class Terminal:
         assert result.code == 0, result.err
         return json.loads(result.out)
 
-    def init(self, location, kind, *, settings=None, **options):
+    def init(self, location, kind, **keywords):
         """Set the topic up, and return what was said."""
-        command = spell_cli("init", self.name, location, key_columns="id", set=settings, **KEYWORDS[kind] | options)
-        if location.startswith("jdbc:"):
-            command = f"lakelog replicate {location} {LOGIN}"
+        is_database = location.startswith("jdbc:")
+        command = self._spell_replicate(location) if is_database else self.spell_init(location, kind, **keywords)
         result = self.cli(["--yes", *split_command(command)])
         assert result.code == 0, result.err
+        if is_database:
+            self._configure_replica()
         return result.out + result.err
 
-    def adopt(self, location, kind, changes):
+    def spell_init(self, location, kind, *, settings=None, **keywords):
+        """Spell ``init``. A replacement has to remember the options that are settings."""
+        if not keywords.get("replace"):
+            settings = self._prepare_settings() | (settings or {})
+            keywords = self._list_flags() | keywords
+        return spell_cli("init", self.name, location, set=settings or None, **self._list_keywords(kind) | keywords)
+
+    def adopt(self, location, kind, changes, *, settings=None):
         """Take over the table in which another job has merged some changes."""
         self.published = "production"
-        rows = [change._asdict() for change in find_winners(kind, changes).values() if change.op != "D"]
-        write_deltalake(self.published, pa.Table.from_pylist(rows).drop_columns("op"))
-        self.follow(spell_cli("adopt", self.name, "./production", from_=location, key_columns="id", **KEYWORDS[kind]))
+        winners = find_winners(kind, changes)
+        rows = [self.layout.to_row(change) for change in winners.values() if change.op != "D"]
+        if options.SOFT in self.options:
+            rows = [
+                self.layout.to_row(row._replace(rev=winners[key].rev)) | {options.FLAG: winners[key].op == "D"}
+                for key, row in find_last_values(kind, changes).items()
+            ]
+        write_deltalake(self.published, pa.Table.from_pylist(rows))
+        keywords = self._list_keywords(kind) | self._list_flags()
+        settings = self._prepare_settings() | (settings or {})
+        self.follow(spell_cli("adopt", self.name, "./production", from_=location, set=settings or None, **keywords))
+
+    def _list_keywords(self, kind):
+        """List the options that describe the source."""
+        keywords = {"key_columns": ",".join(self.layout.key_columns), **KEYWORDS[kind]}
+        if kind == ORDERED:
+            keywords["order_by"] = ",".join(self.layout.order_columns)
+        if options.TRANSFORM in self.options:
+            keywords["transform"] = f"{options.__name__}:{options.restore_keys.__name__}"
+        if options.WHERE in self.options:
+            keywords["where"] = options.CONDITIONS[options.WHERE]
+        return keywords
+
+    def _list_flags(self):
+        """List the options that stand for settings."""
+        flags = {
+            options.HISTORY: {"history": True},
+            options.SOFT: {"soft_delete": options.FLAG},
+            options.VECTORS: {"deletion_vectors": True},
+        }
+        return {name: value for option in flags if option in self.options for name, value in flags[option].items()}
+
+    def _prepare_settings(self):
+        """Return the other settings, and write the quality suite that they name."""
+        settings = {}
+        if options.INSERT_ONLY in self.options:
+            settings["insert.only.columns"] = "born"
+        if options.PLAIN in self.options:
+            settings["merge.plan"] = "plain"
+        if options.QUALITY in self.options:
+            settings["quality.suites"] = self._write_suite(self.name)
+            settings |= {"quality.on.failure": "quarantine", "quality.deletes": "exempt"}
+        return settings
+
+    def _write_suite(self, name):
+        rule = folders.rows("plausible", options.CONDITIONS[options.QUALITY])
+        return folders.write(Path("suites").absolute(), name, append=[rule])
+
+    def _spell_replicate(self, location):
+        return f"{spell_cli('replicate', location, name='shop', **self._list_flags())} {LOGIN}"
+
+    def _configure_replica(self):
+        """Give the database's table the options that ``replicate`` does not take."""
+        lines = [f'settings."{name}" = "{value}"' for name, value in self._prepare_settings().items()]
+        if options.WHERE in self.options:
+            lines.append(f'where = "{options.CONDITIONS[options.WHERE]}"')
+        if lines:
+            with Path("lakelog.toml").open("a") as project:
+                print("\n[databases.shop.tables.orders]", *lines, sep="\n", file=project)
+        if settings := self._prepare_settings():
+            self.follow(spell_cli("topic configure", self.name, *(f"{name}={text}" for name, text in settings.items())))
 
     def rename(self, name):
         """Switch over to a copy, as the guide to schema changes describes."""
+        if options.QUALITY in self.options:
+            self._write_suite(name)
         self.follow(f"lakelog topic copy {self.name} {name} --take-published")
         project = Path("lakelog.toml")
         project.write_text(re.sub(rf"\[topics\.{self.name}\b", f"[topics.{name}", project.read_text()))
@@ -88,7 +166,8 @@ class Terminal:
         return self.follow(spell_cli("restore", self.name, to=to, dry_run=dry_run or None))
 
     def erase(self, key):
-        self.follow(f"lakelog erase {self.name} {key}")
+        fields = self.layout.to_key(key)
+        self.follow(spell_cli("erase", self.name, json.dumps(fields) if len(fields) > 1 else key))
 
     def compact(self):
         self.follow(f"lakelog clean {self.name} --roll --force")
@@ -100,8 +179,9 @@ class Terminal:
         return DeltaTable(self.folder / "quarantine").to_pyarrow_table()["outcome"].null_count
 
     def read_published(self, column="qty"):
-        rows = DeltaTable(self.published).to_pyarrow_table().to_pylist()
-        return sorted((row["id"], row[column]) for row in rows)
+        columns = [column, options.FLAG] if options.SOFT in self.options else [column]
+        rows = read_rows(self.published)
+        return sorted((self.layout.read_key(row), *(row[name] for name in columns)) for row in rows)
 
 
 class Notebook:
@@ -122,12 +202,12 @@ class Notebook:
     def follow(self, call):
         return eval(call, {"lake": self.lake}).to_dict()
 
-    def init(self, location, kind, **options):
+    def init(self, location, kind, **keywords):
         """Set the topic up, and return what was said."""
         with warnings.catch_warnings(record=True) as caught:
             warnings.simplefilter("always", LakelogWarning)
-            config = self.lake.init(self.name, location, key_columns="id", yes=True, **KEYWORDS[kind] | options)
-        self.config = self.config if options.get("dry_run") else config
+            config = self.lake.init(self.name, location, key_columns="id", yes=True, **KEYWORDS[kind] | keywords)
+        self.config = self.config if keywords.get("dry_run") else config
         return " ".join(str(warning.message) for warning in caught)
 
     def rename(self, name):

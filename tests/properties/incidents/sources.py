@@ -2,6 +2,8 @@
 
 from typing import NamedTuple
 
+from tests.properties.incidents import options
+
 # How the changes of a key rank: by the column ``rev``, by their arrival, or by being in the newest dump.
 ORDERED = "ordered"
 UNORDERED = "unordered"
@@ -20,7 +22,6 @@ class Source(NamedTuple):
     Attributes:
         reverts_runs: A revert takes out all that a run has read, and not a single delivery.
         is_adopted: The topic starts from the table of another job, which has merged the first delivery.
-        is_soft: The topic has soft deletes.
     """
 
     name: str
@@ -28,7 +29,6 @@ class Source(NamedTuple):
     keeps: str
     reverts_runs: bool = False
     is_adopted: bool = False
-    is_soft: bool = False
 
 
 FOLDER = Source("folder", ORDERED, FILES)
@@ -50,4 +50,27 @@ EXEMPT = {
     ("recover", DATABASE): "a restore prints no commands, because bad rows are corrected in the database",
     ("replace", DATABASE): "a run follows a change of type by itself",
     ("copy", DATABASE): "the topic has no section of its own in lakelog.toml, so a copy would have no source",
+}
+
+# The options that cannot apply to a source, and why.
+EXEMPT_OPTIONS = {
+    **{
+        (options.TWO_COLUMNS, source): "it stands for the topics without an ordering column"
+        for source in (ARRIVALS, DUMP_FOLDER, STAGING)
+    },
+    (options.TWO_COLUMNS, DATABASE): "the database's current row always wins",
+    (options.TRANSFORM, DATABASE): "JDBC sources take none",
+    (options.COMPOSITE, DATABASE): "no part of a primary key can be NULL",
+}
+
+# The deliveries that must change no row. The last is the operation ``archive``, and `Feed` has a method for each other.
+IDLE_DELIVERIES = EMPTY, MAINTENANCE, RESEND, RETENTION = "deliver_nothing", "maintain", "resend", "retention"
+EXEMPT_DELIVERIES = {
+    (EMPTY, DUMP_FOLDER): "an empty dump would delete every row",
+    (EMPTY, KAFKA): "a producer cannot send an empty batch",
+    (EMPTY, DATABASE): "an empty transaction leaves no trace",
+    **{(MAINTENANCE, source): "a folder has no commits" for source in (FOLDER, ARRIVALS, DUMP_FOLDER)},
+    (MAINTENANCE, KAFKA): "the broker's upkeep adds no offset",
+    **{(RETENTION, source): "a removed row is a delete" for source in (DELTA_ROWS, DATABASE)},
+    (RETENTION, STAGING): "each delivery removes the one before it",
 }
