@@ -12,12 +12,13 @@ from collections.abc import Mapping, Sequence
 from dataclasses import replace
 from typing import TYPE_CHECKING, Any, cast
 
-from lakelog.checks.redelivery import UNREADABLE
+from lakelog.checks.known_keys import UNREADABLE
 from lakelog.errors import InvalidConfig
 from lakelog.ingest.request import Request
 from lakelog.ingest.sharing import MustSplit, find_first_file
 from lakelog.latest import silver
-from lakelog.latest.fresh import read_fresh_rows, read_topic_state
+from lakelog.latest.fresh import read_topic_state
+from lakelog.latest.lookup import collect_keys, look_up_rows
 from lakelog.metadata.tail import LogEnd
 from lakelog.model.retry import retry_on_conflict
 from lakelog.model.spark_functions import F
@@ -111,7 +112,7 @@ def flag_late_keys(
 ) -> Request:
     """Add a warning for the records of such keys, or make them invalid.
 
-    Cost: one job over the request. Only if it has old versions, also a scan of the latest table's keys.
+    Cost: one job over the request. Only if it has old versions, also a lookup of their keys.
     """
     rows = request.rows if request.repeatable else frames.checkpoint_lazily(request.rows)
     version = log.rule.version()
@@ -130,9 +131,9 @@ def flag_late_keys(
             .filter("last.is_old AND NOT last.tombstone")
             .select("key")
         )
-        known = read_fresh_rows(log, read_topic_state(log, known=end)).select("key")
-        # In this order the small side of both joins can be broadcast.
-        late = frames.checkpoint_lazily(old.join(known.join(old, "key", "left_semi"), "key", "left_anti"))
+        keys = collect_keys(log, old)
+        known = look_up_rows(log, read_topic_state(log, known=end), keys).select("key")
+        late = frames.checkpoint_lazily(keys.rows.join(known, "key", "left_anti"))
         count = records.join(late, "key", "left_semi").count()
         if not count:
             return request

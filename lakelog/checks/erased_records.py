@@ -102,7 +102,7 @@ class ErasureRule:
         `erased_keys`), so only a dump that was consumed before is old.
 
         Cost: none without erasures. Otherwise a pass over the request's keys. Only if that finds an erased key, also
-        a second pass and a scan of the topic's keys.
+        two more passes and a lookup of those keys.
         """
         source = _describe_source(request, token)
         if not self.erasures or (is_dump and source is None):
@@ -113,7 +113,8 @@ class ErasureRule:
             found = self._find_erased_keys(request.rows)
             if not found:
                 return request
-            listed = self._list_limits(found, source, is_dump=is_dump, has_offsets=request.offsets)
+            live = self._find_live(request.rows, {row["own"] for row in found})
+            listed = self._list_limits(found, live, source, is_dump=is_dump, has_offsets=request.offsets)
             limits = frames.create_local_frame(self.log.spark, LIMIT_COLUMNS, listed)
             same = F.expr(f"e_key = {self._digest_sql} AND e_src = coalesce(src, '')")
             rows = frames.checkpoint_lazily(request.rows).join(F.broadcast(limits), same, "left")
@@ -156,19 +157,25 @@ class ErasureRule:
         listed = frames.create_local_frame(self.log.spark, "digest STRING", [(digest,) for digest in digests])
         return rows.join(F.broadcast(listed), "digest", "left_semi")
 
-    def _find_live(self, digests: Collection[str]) -> set[str]:
-        known = read_known_keys(self.log)
+    def _find_live(self, rows: DataFrame, digests: Collection[str]) -> set[str]:
+        """Return those of the digests of some keys in ``rows`` whose keys are live."""
+        digest = f"{self._digest_sql} AS digest"
+        known = read_known_keys(self.log, self._filter_digests(rows.selectExpr("key", digest), digests))
         if known is None:
             return set()
-        live = known.filter("NOT tombstone").selectExpr(f"{self._digest_sql} AS digest")
-        return {row["digest"] for row in self._filter_digests(live, digests).collect()}
+        return {row["digest"] for row in known.filter("NOT tombstone").selectExpr(digest).collect()}
 
     def _list_limits(
-        self, found: Sequence[Row], source: SourceInput | None, *, is_dump: bool, has_offsets: bool
+        self,
+        found: Sequence[Row],
+        live: Collection[str],
+        source: SourceInput | None,
+        *,
+        is_dump: bool,
+        has_offsets: bool,
     ) -> list[_Limit]:
-        """Return the limits for the result of `_find_erased_keys`."""
+        """Return the limits for the results of `_find_erased_keys` and `_find_live`."""
         log = self.log
-        live = self._find_live({row["own"] for row in found})
         if source is None:
             return [_Limit(row["own"], row["src"], row["own"] in live) for row in found]
         notes = erased.read_notes(log, erased.LIMITS, erased_keys.list_lineage(log, self.properties))

@@ -5,10 +5,11 @@ from __future__ import annotations
 import contextlib
 from dataclasses import replace
 
-from lakelog.checks.redelivery import UNREADABLE
+from lakelog.checks.known_keys import UNREADABLE
 from lakelog.ingest.inputs.tabular import IS_UPDATE
 from lakelog.ingest.request import Request
-from lakelog.latest.fresh import read_fresh_rows, read_topic_state
+from lakelog.latest.fresh import read_topic_state
+from lakelog.latest.lookup import collect_keys, look_up_rows
 from lakelog.metadata.tail import LogEnd
 from lakelog.model.input_settings import HAZARD_POLICY
 from lakelog.model.mapping import RowMapping
@@ -25,19 +26,21 @@ UNDER_WHERE = " A row that has only now begun to match where looks the same, and
 def flag_unknown_keys(log: TopicLog, request: Request, end: LogEnd, mapping: RowMapping) -> Request:
     """Add a warning if the request updates keys that are neither live nor inserted by it.
 
-    Only a request with the column `IS_UPDATE` is checked, with one scan of the keys of the latest table.
+    Only a request with the column `IS_UPDATE` is checked, with one lookup of the updated keys.
     """
     if IS_UPDATE not in request.rows.columns or log.config.text(HAZARD_POLICY) == "ignore":
         return request
     request = replace(request, rows=frames.checkpoint_lazily(request.rows))
     records = request.rows.filter("problem IS NULL")
     with contextlib.suppress(*UNREADABLE), tables.translate_errors(log.name), tables.translate_input_errors():
-        rows = read_fresh_rows(log, read_topic_state(log, known=end))
+        updated = records.groupBy("key").agg({IS_UPDATE: "min"}).toDF("key", IS_UPDATE).filter(IS_UPDATE)
+        keys = collect_keys(log, updated)
+        if not keys.count:
+            return request
+        rows = look_up_rows(log, read_topic_state(log, known=end), keys)
         # A row that delete_when has deleted still exists in the source, and can be updated.
         live = (rows if mapping.delete_when else rows.filter("NOT tombstone")).select("key")
-        updated = records.groupBy("key").agg({IS_UPDATE: "min"}).toDF("key", IS_UPDATE).filter(IS_UPDATE).select("key")
-        # In this order the small side of both joins can be broadcast.
-        if count := updated.join(live.join(updated, "key", "left_semi"), "key", "left_anti").count():
+        if count := keys.count - live.distinct().count():
             warning = UNKNOWN_KEYS + (UNDER_WHERE if mapping.where else "")
             return replace(request, warnings={**request.warnings, warning: count})
     return request

@@ -1,16 +1,17 @@
-"""Read the keys, versions and values with which an append compares the rows that may be a hazard."""
+"""Read the stored rows with which the checks of an append compare its records."""
 
 from __future__ import annotations
 
 import contextlib
 from collections.abc import Iterator, Sequence
+from dataclasses import dataclass
 from typing import TYPE_CHECKING, Any, cast
 
-from lakelog.checks.redelivery import UNREADABLE
-from lakelog.errors import LakelogError
+from lakelog.errors import Conflict, Damaged, LakelogError, Refused
 from lakelog.ingest.values.native_records import to_python
 from lakelog.latest.fresh import TopicState, read_fresh_rows, read_topic_state
 from lakelog.latest.key_filter import MAX_KEYS, KeyFilter
+from lakelog.latest.lookup import KeySet, collect_keys, look_up_rows
 from lakelog.latest.native_ranking import NativeReader
 from lakelog.log.append_conditions import AppendConditions
 from lakelog.metadata.tail import LogEnd, read_log_end
@@ -27,20 +28,40 @@ if TYPE_CHECKING:
     from lakelog.model.topic_log import TopicLog
 
 COLUMNS = ("key", "version", "tombstone")
+# Raised while the latest table cannot be read, for example before a rebuild. That must not block appends.
+UNREADABLE = (Conflict, Damaged, Refused)
 
 
-def read_rows_at(log: TopicLog, wider: TopicLog, end: LogEnd) -> DataFrame:
-    """Return each key's latest record at ``end``, in the types of ``wider``. Raises LOG_MOVED if the log is past it."""
-    state = read_topic_state(log, known=end)
-    AppendConditions(as_of=end).require_unmoved(state.end)
-    rows = read_fresh_rows(log, state)
-    return rows.withColumn("value", widen_column(rows["value"], log.types.value, wider.types.value))
+@dataclass(frozen=True)
+class CurrentRows:
+    """Each key's latest record at ``end``, in the types of ``wider``. A read raises LOG_MOVED if the log is past it."""
+
+    log: TopicLog
+    wider: TopicLog
+    end: LogEnd
+
+    def look_up(self, keys: KeySet) -> DataFrame:
+        """Return the rows of some keys. See `lookup.look_up_rows`."""
+        return self._widen(look_up_rows(self.log, self._read_state(), keys))
+
+    def read_all(self) -> DataFrame:
+        """Return all rows, for a comparison with a whole table."""
+        return self._widen(read_fresh_rows(self.log, self._read_state()))
+
+    def _read_state(self) -> TopicState:
+        state = read_topic_state(self.log, known=self.end)
+        AppendConditions(as_of=self.end).require_unmoved(state.end)
+        return state
+
+    def _widen(self, rows: DataFrame) -> DataFrame:
+        return rows.withColumn("value", widen_column(rows["value"], self.log.types.value, self.wider.types.value))
 
 
-def read_known_keys(log: TopicLog) -> DataFrame | None:
-    """Return the `COLUMNS` of each key's latest record, or None while the latest table is unreadable."""
+def read_known_keys(log: TopicLog, wanted: DataFrame) -> DataFrame | None:
+    """Return the `COLUMNS` of the latest record of each ``key`` in ``wanted``. None while the table is unreadable."""
+    keys = collect_keys(log, wanted)
     with _tolerate_errors(log):
-        return read_fresh_rows(log, read_topic_state(log)).select(*COLUMNS)
+        return look_up_rows(log, read_topic_state(log), keys).select(*COLUMNS)
     return None
 
 

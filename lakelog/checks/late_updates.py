@@ -10,6 +10,7 @@ from dataclasses import replace
 from typing import TYPE_CHECKING, Any
 
 from lakelog.latest.fresh import build_records_sql
+from lakelog.latest.lookup import collect_keys
 from lakelog.model import derived
 from lakelog.model.column_settings import select_columns
 from lakelog.model.config import CHANGE_ONLY_COLUMNS, INSERT_ONLY_COLUMNS
@@ -38,21 +39,22 @@ def flag_lost_values(log: TopicLog, request: Request, records: DataFrame) -> Req
     Args:
         records: The batch, and the current rows of its keys. The current rows have no ``row_order``.
 
-    Cost: one pass over ``records``. Only if an update is late, also a scan of the log's keys, versions and headers.
+    Cost: one pass over ``records``. Only if an update is late, also a scan of its key's range in the log.
     """
     late = frames.checkpoint_lazily(_select_late_values(log, records))
-    if not late.count():
+    keys = collect_keys(log, late)
+    if not keys.count:
         return request
     columns = [*KEY, "version", "tombstone", "headers"]
-    logged = log.spark.sql(build_records_sql(log, None)).select(*columns)
-    known = logged.unionByName(records.filter("problem IS NULL").select(*columns))
+    logged = keys.scan(log.spark.sql(build_records_sql(log, None))).select(*columns)
+    known = logged.unionByName(keys.match(records).filter("problem IS NULL").select(*columns))
     # ``assigned`` is NULL for a delete or a complete record, which replace every column.
     rivals = known.select(*KEY, "version", derived.read_partial()["columns"].alias("assigned"))
     is_replaced = F.expr(
         "late.key = rival.key AND late.`partition` = rival.`partition` AND rival.version > late.version"
         " AND coalesce(array_contains(rival.assigned, late.name), true)"
     )
-    lost = late.alias("late").join(rivals.join(late, KEY, "left_semi").alias("rival"), is_replaced, "left_anti")
+    lost = late.alias("late").join(rivals.alias("rival").hint("merge"), is_replaced, "left_anti")
     count, names = lost.agg(F.count_distinct("row_order"), F.collect_set("name")).collect()[0]
     if not count:
         return request

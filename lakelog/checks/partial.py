@@ -15,6 +15,7 @@ from dataclasses import replace
 from typing import TYPE_CHECKING, Any
 
 from lakelog.checks.column_defaults import read_defaults
+from lakelog.checks.known_keys import CurrentRows
 from lakelog.checks.late_updates import flag_lost_values
 from lakelog.checks.sync import encode_version
 from lakelog.errors import NOTHING_WRITTEN, InvalidRequest
@@ -23,6 +24,7 @@ from lakelog.ingest.inputs.tabular import flatten_type, get_column
 from lakelog.ingest.staging.screening import is_accepted
 from lakelog.ingest.staging.spark import validate_records
 from lakelog.latest.fold import add_ranks
+from lakelog.latest.lookup import collect_keys
 from lakelog.latest.soft_deletes import find_flag, is_soft
 from lakelog.model import derived
 from lakelog.model.changes import ABSENT_REMEDY, UNAVAILABLE, UNAVAILABLE_REMEDY
@@ -31,7 +33,6 @@ from lakelog.model.config import CHANGE_ONLY_COLUMNS, INSERT_ONLY_COLUMNS, KEPT_
 from lakelog.model.equality import build_comparable_sql
 from lakelog.model.hazards import Hazard
 from lakelog.model.input_settings import INHERITED_VALUES
-from lakelog.model.limits import BROADCAST_MAX_BYTES
 from lakelog.model.names import quote_identifier
 from lakelog.model.row_rules import RowRules, evaluate_rules
 from lakelog.model.spark_functions import F
@@ -52,12 +53,11 @@ STILL_ABSENT = "still_absent"
 
 
 def complete_records(
-    log: TopicLog, request: Request, current: DataFrame, now: int, *, ignore_nulls: bool, rules: RowRules = NO_RULES
+    log: TopicLog, request: Request, current: CurrentRows, now: int, *, ignore_nulls: bool, rules: RowRules = NO_RULES
 ) -> Request:
     """Fill in the fields listed in each record's ``absent`` column, and with ``ignore_nulls`` its NULL fields.
 
     Args:
-        current: Each key's latest record, from `fresh.read_fresh_rows`.
         rules: The row rules that the completed records have to pass.
 
     Raises:
@@ -88,7 +88,7 @@ def complete_records(
     return _complete(log, replace(request, rows=rows), current, now, rules)
 
 
-def complete_again(log: TopicLog, request: Request, current: DataFrame, now: int) -> Request:
+def complete_again(log: TopicLog, request: Request, current: CurrentRows, now: int) -> Request:
     """Complete requeued partial updates from the current rows. Other records stay as they are."""
     partial = F.when(F.col("value").isNotNull() & ~F.col("tombstone"), derived.read_partial())
     inherited = partial.isNotNull() & F.expr(derived.HAS_DERIVED_VERSION)
@@ -124,7 +124,7 @@ def _list_fields(log: TopicLog) -> list[str]:
     return log.types.value.names
 
 
-def _complete(log: TopicLog, request: Request, current: DataFrame, now: int, rules: RowRules = NO_RULES) -> Request:
+def _complete(log: TopicLog, request: Request, current: CurrentRows, now: int, rules: RowRules = NO_RULES) -> Request:
     """Fill in the ``absent`` fields. A record with ``is_partial`` also gets the version and partition that it lacks."""
     rows = request.rows
     if kept := select_columns(log, KEPT_COLUMNS):
@@ -211,7 +211,7 @@ def _fill_request(log: TopicLog, request: Request, records: DataFrame) -> Reques
     return replace(request, rows=rows.sortWithinPartitions("row_order"), repeatable=False)
 
 
-def _join_current_rows(log: TopicLog, request: Request, current: DataFrame, now: int) -> DataFrame:
+def _join_current_rows(log: TopicLog, request: Request, current: CurrentRows, now: int) -> DataFrame:
     """Combine the records with the current rows of their keys, numbered per key in ``offset``."""
     from pyspark.sql import Window
 
@@ -221,14 +221,14 @@ def _join_current_rows(log: TopicLog, request: Request, current: DataFrame, now:
     batch = validate_records(log, parsed, now, keep=("absent", "unavailable", "is_partial", "routed")).filter(
         "problem IS NULL OR NOT tombstone"
     )
-    sizes = batch.groupBy("src").agg(F.sum(F.col("octets") + 16)).collect()
+    # Other records stay as they are, whatever their key's row has.
+    depends_on_row = "NOT tombstone"
+    if not select_columns(log, INSERT_ONLY_COLUMNS, CHANGE_ONLY_COLUMNS):
+        depends_on_row += " AND size(absent) > 0"
+    keys = collect_keys(log, batch.filter(f"is_partial OR ({depends_on_row})"))
     routes = request.partial and log.partitions > 1
-    identity = ["key"] if routes else ["partition", "key"]
-    keys = batch.select(*identity)
-    if sum(size for _, size in sizes) <= BROADCAST_MAX_BYTES:
-        keys = F.broadcast(keys)
     columns = ("partition", "key", "value", "tombstone", "headers")
-    stored = current.join(keys, identity, "left_semi").select(*columns, "version")
+    stored = current.look_up(keys).select(*columns, "version")
     if routes:
         stored = frames.checkpoint_lazily(stored)
         batch = _route_records(batch, stored)

@@ -3,7 +3,7 @@
 Under ``column`` and ``header``, a sync can only give a delete the version of the row that it deletes. A later record
 with that version wins by offset. It may be a redelivery or a key that was created again, so it is a hazard.
 
-The check reads the latest table, so it runs only on topics whose log has the property `TIED_DELETES`.
+The check looks up the batch's keys, so it runs only on topics whose log has the property `TIED_DELETES`.
 """
 
 from __future__ import annotations
@@ -13,9 +13,10 @@ from collections.abc import Mapping, Sequence
 from dataclasses import replace
 from typing import TYPE_CHECKING
 
-from lakelog.errors import Conflict, Damaged, Refused
+from lakelog.checks.known_keys import UNREADABLE
 from lakelog.ingest.request import Request
-from lakelog.latest.fresh import read_fresh_rows, read_topic_state
+from lakelog.latest.fresh import read_topic_state
+from lakelog.latest.lookup import collect_keys, look_up_rows
 from lakelog.metadata.tail import LogEnd
 from lakelog.model.hazards import Hazard, apply_policy, is_reported
 from lakelog.model.input_settings import TIED_DELETE
@@ -30,9 +31,6 @@ if TYPE_CHECKING:
     from pyspark.sql import DataFrame
 
     from lakelog.ingest.values.native_records import Record
-
-# Raised while the latest table cannot be read, for example before a rebuild. That must not block appends.
-UNREADABLE = (Conflict, Damaged, Refused)
 
 
 def enable_check(log: TopicLog, check: str) -> None:
@@ -61,19 +59,19 @@ def is_checked(log: TopicLog, properties: Mapping[str, str]) -> bool:
 
 def flag_redeliveries(log: TopicLog, request: Request, end: LogEnd, *, is_shared: bool = False) -> Request:
     """Flag records that would bring back a deleted key, including keys deleted by an earlier file in this batch."""
-    with contextlib.suppress(*UNREADABLE):
-        deletes = read_fresh_rows(log, read_topic_state(log, known=end)).filter("tombstone")
+    with contextlib.suppress(*UNREADABLE), tables.translate_errors(log.name), tables.translate_input_errors():
+        state = read_topic_state(log, known=end)
         if not request.repeatable:
             request = replace(request, rows=frames.checkpoint_lazily(request.rows))
         records = select_versions(log, request.rows, "src")
         live = records.filter("NOT tombstone")
+        deletes = look_up_rows(log, state, collect_keys(log, live)).filter("tombstone")
         same = ["partition", "key", "version"]
         undone = deletes.select(*same).join(live, same, "left_semi")
         if is_shared:
             own = records.filter("tombstone").selectExpr(*same, "src AS deleted_in")
             undone = undone.unionAll(own.join(live, same).filter("deleted_in < src").select(*same)).distinct()
-        with tables.translate_errors(log.name), tables.translate_input_errors():
-            count = undone.count()
+        count = undone.count()
         return replace(request, hazards=(*request.hazards, *_describe(count)))
     return request
 

@@ -7,7 +7,7 @@ key that was created again. Only the user can tell which, so the record is a haz
 The deleted row's version is read from the log, and from `deleted_versions` once the row has left the log. If neither
 has it, for example because the source never delivered the row, the record loads with a warning.
 
-The check scans the latest table's tombstones. It therefore starts with the first barrier that is appended, which gives
+The check looks up the keys of every batch. It therefore starts with the first barrier that is appended, which gives
 the log the property `HAS_BARRIERS`.
 """
 
@@ -19,14 +19,16 @@ from dataclasses import replace
 from typing import TYPE_CHECKING
 
 from lakelog.checks import deleted_versions
-from lakelog.checks.redelivery import UNREADABLE, select_versions
+from lakelog.checks.known_keys import UNREADABLE
+from lakelog.checks.redelivery import select_versions
 from lakelog.ingest.inputs.opening import ORDER
 from lakelog.ingest.request import Request
 from lakelog.ingest.sharing import MustSplit, find_first_file
 from lakelog.ingest.staging import row_checks
 from lakelog.ingest.staging.spark import Batch
 from lakelog.latest.fold import add_ranks
-from lakelog.latest.fresh import build_records_sql, plan_pinned_query, read_fresh_rows, read_topic_state
+from lakelog.latest.fresh import build_records_sql, plan_pinned_query, read_topic_state
+from lakelog.latest.lookup import collect_keys, look_up_rows
 from lakelog.metadata.tail import LogEnd
 from lakelog.model.hazards import Hazard, allow_hint, apply_policy, is_reported
 from lakelog.model.hints import configure_hint
@@ -45,6 +47,7 @@ if TYPE_CHECKING:
 
 KEY = ["partition", "key"]
 IS_BARRIER = build_barrier_sql()
+IS_VERSIONED_UPSERT = "NOT tombstone AND version IS NOT NULL"
 SKIPPED = f"Skipped records that are not newer than their key's deleted row ({SKIP_OLDER})."
 UNKNOWN_VERSION = (
     "The input brings back deleted keys, and the log does not have the versions at which they were deleted."
@@ -136,23 +139,25 @@ def _judge_records(log: TopicLog, rows: DataFrame, end: LogEnd) -> DataFrame | N
         The ranked records of the affected keys, or None if there are none. ``is_older`` marks a version that is not
         above ``deleted_version``, and ``is_doubtful`` a record for which that version is unknown.
 
-    Cost: a scan of the latest table's tombstones. Only if a deleted key returns, also of the log's keys and versions.
+    Cost: a lookup of the live records' keys. Only if a deleted key returns, also a scan of its range in the log.
     """
     records = select_versions(log, rows, *ORDER).filter("key IS NOT NULL")
     with contextlib.suppress(*UNREADABLE):
         state = read_topic_state(log, known=end)
-        stored = read_fresh_rows(log, state)
+        stored = look_up_rows(log, state, collect_keys(log, records.filter(IS_VERSIONED_UPSERT)))
         keys = frames.checkpoint_lazily(_find_returning_keys(records, stored))
-        if not keys.count():
+        returning = collect_keys(log, keys)
+        if not returning.count:
             return None
-        logged = plan_pinned_query(log, build_records_sql(log, state.end.version)).select(*KEY, "version")
+        logged = plan_pinned_query(log, build_records_sql(log, state.end.version))
+        logged = returning.scan(logged).select(*KEY, "version")
         if (removed := deleted_versions.read_versions(log, state.end, keys)) is not None:
             logged = logged.unionByName(removed)
         # Retention may have removed a live row from the log.
-        latest = stored.selectExpr(*KEY, "version", f"if({IS_BARRIER}, `timestamp`, NULL) AS deleted_at")
+        latest = look_up_rows(log, state, returning)
+        latest = latest.selectExpr(*KEY, "version", f"if({IS_BARRIER}, `timestamp`, NULL) AS deleted_at")
         earlier = (
             latest.unionByName(logged, allowMissingColumns=True)
-            .join(keys, KEY, "left_semi")
             .groupBy(*KEY)
             .agg(F.max("version").alias("earlier_version"), F.max("deleted_at").alias("deleted_at"))
         )
@@ -166,7 +171,7 @@ def _find_returning_keys(records: DataFrame, stored: DataFrame) -> DataFrame:
     place = F.struct(*ORDER)
     own = records.filter(IS_BARRIER).select(*KEY, place.alias("barrier_place"))
     barriers = own.unionByName(stored.filter(IS_BARRIER).select(*KEY), allowMissingColumns=True)
-    live = records.filter("NOT tombstone AND version IS NOT NULL").select(*KEY, place.alias("place"))
+    live = records.filter(IS_VERSIONED_UPSERT).select(*KEY, place.alias("place"))
     return live.join(barriers, KEY).filter("barrier_place IS NULL OR barrier_place < place").select(*KEY)
 
 

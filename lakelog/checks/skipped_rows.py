@@ -13,12 +13,14 @@ from lakelog.ingest.inputs.origin_columns import ORIGIN_COLUMNS
 from lakelog.ingest.inputs.tabular import EXTRA, TabularInput
 from lakelog.ingest.request import RecordSource, Request
 from lakelog.ingest.staging.spark import validate_records
-from lakelog.latest.fresh import read_fresh_rows, read_topic_state
+from lakelog.latest.fresh import read_topic_state
+from lakelog.latest.lookup import collect_keys, look_up_rows
 from lakelog.metadata.tail import LogEnd
 from lakelog.model.input_settings import HAZARD_POLICY
 from lakelog.model.mapping import RowMapping, find_references, parse_lift, split_conjuncts
 from lakelog.model.spark_functions import F
 from lakelog.model.topic_log import TopicLog
+from lakelog.storage import frames
 
 if TYPE_CHECKING:
     from pyspark.sql import DataFrame
@@ -34,7 +36,7 @@ def flag_skipped_rows(
 ) -> Request:
     """Add a warning to the request of a source if ``where`` skips the newest row of a live key.
 
-    Cost: With ``where``, the input is parsed once more, and the keys of the latest table are scanned.
+    Cost: With ``where``, the input is parsed once more, and the keys of the skipped rows are looked up.
     """
     from pyspark.errors import PySparkException
 
@@ -43,8 +45,7 @@ def flag_skipped_rows(
         return request
     try:
         mapped = apply_mapping(source, marking, log.types, raw=False, ignore_unknown=True)
-        current = read_fresh_rows(log, read_topic_state(log, known=end))
-        count = _count_stale_keys(log, mapped.request(log.types, ignore_unknown=True).rows, current, now)
+        count = _count_stale_keys(log, mapped.request(log.types, ignore_unknown=True).rows, end, now)
     except (LakelogError, PySparkException) as error:
         # The skipped rows need not fit the mapping or the topic.
         logging.getLogger("lakelog").debug("%s: cannot check the rows that where skips: %s", log.name, error)
@@ -77,14 +78,19 @@ def _mark_instead_of_skipping(mapping: RowMapping) -> RowMapping | None:
     return replace(mapping, select=select, where=" AND ".join(choices) or None)
 
 
-def _count_stale_keys(log: TopicLog, rows: DataFrame, current: DataFrame, now: int) -> int:
+def _count_stale_keys(log: TopicLog, rows: DataFrame, end: LogEnd, now: int) -> int:
     """Count the keys whose newest row is skipped, and that are live without it."""
     records = validate_records(log, rows, now, keep=("skipped",)).filter("problem IS NULL")
     # A delete is not skipped for the columns that it lacks.
     skipped = F.col("skipped") & ~F.col("tombstone")
     batch = records.select("key", "tombstone", skipped.alias("skipped"), log.rule.version().alias("version"), *ORDER)
+    batch = frames.checkpoint_lazily(batch, ordered=False)
+    wanted = collect_keys(log, batch.filter("skipped"))
+    if not wanted.count:
+        return 0
+    current = look_up_rows(log, read_topic_state(log, known=end), wanted)
     stored = current.select("key", "tombstone", F.lit(False).alias("skipped"), "version")
     rank = "struct(version, src, block, row_order)" if log.rule.versioned else "struct(src, block, row_order)"
     is_stale = f"max_by(skipped, {rank}) AND NOT max_by(tombstone, if(skipped, NULL, {rank})) AS is_stale"
-    keys = batch.unionByName(stored, allowMissingColumns=True).groupBy("key").agg(F.expr(is_stale))
+    keys = wanted.match(batch).unionByName(stored, allowMissingColumns=True).groupBy("key").agg(F.expr(is_stale))
     return keys.filter("is_stale").count()

@@ -3,18 +3,17 @@
 from __future__ import annotations
 
 import contextlib
-from collections.abc import Callable
 from dataclasses import replace
 from typing import TYPE_CHECKING
 
+from lakelog.checks.known_keys import CurrentRows
 from lakelog.ingest.inputs.opening import ORDER
 from lakelog.ingest.request import Request
 from lakelog.ingest.staging.hazards import prepare_checks
 from lakelog.ingest.staging.screening import is_accepted
 from lakelog.ingest.staging.spark import validate_records
+from lakelog.latest.lookup import collect_keys
 from lakelog.latest.soft_deletes import KEY, carry_values
-from lakelog.model.limits import BROADCAST_MAX_BYTES
-from lakelog.model.records import build_size_sql
 from lakelog.model.row_rules import RowRules, evaluate_rules
 from lakelog.model.spark_functions import F
 from lakelog.model.topic_log import TopicLog
@@ -26,35 +25,26 @@ if TYPE_CHECKING:
 RECORD = (*KEY, "value", "headers", "timestamp", "tombstone")
 
 
-def fill_deletes(
-    log: TopicLog, request: Request, read_current: Callable[[], DataFrame], now: int, rules: RowRules
-) -> Request:
+def fill_deletes(log: TopicLog, request: Request, current: CurrentRows, now: int, rules: RowRules) -> Request:
     """Turn the tombstones of a request into soft deletes.
 
     Args:
-        read_current: Returns each key's latest record.
         rules: The row rules. A record that they quarantine passes no values on.
 
-    Cost: one more pass over the input. Only if it has a delete, also a scan of the latest table.
+    Cost: one more pass over the input. Only if it has a delete, also a lookup of the deleted keys.
     """
     from pyspark.sql import Window
 
     if not request.repeatable:
         request = replace(request, rows=frames.checkpoint_lazily(request.rows))
-    deletes = request.rows.filter("problem IS NULL AND key IS NOT NULL AND (tombstone OR value IS NULL)")
-    ((count, key_bytes),) = deletes.selectExpr(
-        "count(*)", f"sum({build_size_sql('key', log.types.key)} + 16)"
-    ).collect()
-    if not count:
+    keys = collect_keys(log, request.rows.filter("problem IS NULL AND (tombstone OR value IS NULL)"))
+    if not keys.count:
         return request
 
     rows = frames.checkpoint_lazily(request.rows) if request.repeatable else request.rows
     records = _select_accepted(log, rows, now, rules)
-    # The aliases make new attributes, so that Spark can resolve the join of the records with their own keys.
-    keys = records.filter("tombstone").select(*[F.col(name).alias(name) for name in KEY])
-    keys = F.broadcast(keys) if key_bytes <= BROADCAST_MAX_BYTES else keys
-    new = records.join(keys, list(KEY), "left_semi").select(*RECORD, log.rule.version().alias("version"), *ORDER)
-    stored = read_current().join(keys, list(KEY), "left_semi").select(*RECORD, "version")
+    new = keys.match(records).select(*RECORD, log.rule.version().alias("version"), *ORDER)
+    stored = current.look_up(keys).select(*RECORD, "version")
     # The stored row has only NULLs in the columns of the order, so it sorts first.
     offset = F.row_number().over(Window.partitionBy(*KEY).orderBy(*ORDER)).cast("bigint")
     # Messages apply one by one, so that the result does not depend on how they are batched.

@@ -72,7 +72,7 @@ class Request:
         large: The rows are the lines of JSON files that are large enough for Arrow to convert the usual ones.
         require_unchanged: Raises SOURCE_CHANGED if a text file has changed since it was opened.
         new_columns: The columns that ``unknown.columns=add`` adds for these records.
-        read_known_keys: Reads the topic's keys, for the hazards of single rows. None if the rows were checked before.
+        read_known_keys: Looks up the keys of some rows, for their hazards. None if the rows were checked before.
         find_unused_columns: Returns those of some value columns that an input may lack without a hazard.
         is_whole_dump: The rows are all the differences between a dump and the whole table.
         is_unordered: The order of the rows within each ``src`` means nothing, as in a version of a table.
@@ -98,7 +98,7 @@ class Request:
     large: bool = False
     require_unchanged: Callable[[], None] = lambda: None
     new_columns: tuple[str, ...] = ()
-    read_known_keys: Callable[[], DataFrame | None] | None = None
+    read_known_keys: Callable[[DataFrame], DataFrame | None] | None = None
     find_unused_columns: Callable[[list[str]], list[str]] = lambda names: []
     is_whole_dump: bool = False
     is_unordered: bool = False

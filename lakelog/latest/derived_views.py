@@ -121,7 +121,7 @@ def _build_queries(log: TopicLog) -> tuple[str, str]:
     if log.config.text("quality.suites").strip():
         # SQL cannot see which suites the directory contains.
         problems["unmerged records may have yet to pass a merge suite. Merge first, or query with lakelog."] = tail
-    live = views.build_live_sql(fresh.build_overlay_sql(log.rule, stored, tail, broadcast=False), log.types)
+    live = views.build_live_sql(fresh.build_overlay_sql(log.rule, stored, tail, broadcast=None), log.types)
     return f"{live} AND {_build_guard(log, problems)}", history_query
 
 

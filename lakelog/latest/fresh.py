@@ -114,13 +114,18 @@ def plan_pinned_query(log: TopicLog, query: str) -> DataFrame:
 
 def build_fresh_sql(log: TopicLog, state: TopicState) -> str:
     """Build the Spark query of `read_fresh_rows`."""
-    tail = f"{build_records_sql(log, state.end.version)} AND {build_from_offsets_sql(state.tail_starts)}"
+    tail = build_tail_sql(log, state)
     if state.progress.empty:
         return f"SELECT {COLUMNS} FROM ({build_winners_sql(log.rule, f'({tail})')})"
     stored = build_stored_sql(log, state.progress.version)
     if not state.tail_starts:
         return stored
     return build_overlay_sql(log.rule, stored, tail, broadcast=state.tail_size <= BROADCAST_MAX_KEYS)
+
+
+def build_tail_sql(log: TopicLog, state: TopicState) -> str:
+    """Build the query for the log's unmerged keyed records, with `COLUMNS`."""
+    return f"{build_records_sql(log, state.end.version)} AND {build_from_offsets_sql(state.tail_starts)}"
 
 
 def build_records_sql(log: TopicLog, at: int | None) -> str:
@@ -142,13 +147,16 @@ def build_stored_sql(log: TopicLog, at: int | None) -> str:
         FROM {log.silver.sql()}{"" if at is None else f" VERSION AS OF {at}"} WHERE bucket > {CONTROL_BUCKET}"""
 
 
-def build_overlay_sql(rule: OrderingRule, stored: str, tail: str, *, broadcast: bool) -> str:
+def build_overlay_sql(rule: OrderingRule, stored: str, tail: str, *, broadcast: bool | None) -> str:
     """Build the query that applies the records of the query ``tail`` to the rows of the query ``stored``.
 
     Under a versioned rule, a second scan of the stored keys and versions finds the rows that make a record late. They
     are ranked together with the tail, without their values.
+
+    Args:
+        broadcast: Whether the tail is small enough to broadcast. None leaves that to Spark, which may underestimate it.
     """
-    hint = "/*+ BROADCAST(t) */" if broadcast else ""
+    hint = "" if broadcast is None else f"/*+ {'BROADCAST' if broadcast else 'MERGE'}(t) */"
     join = f"JOIN lakelog_tail t ON {SAME_KEY}"
     supersedes = build_supersedes_sql(rule, "t", "s")
     candidates = "SELECT *, true AS unmerged FROM lakelog_tail"

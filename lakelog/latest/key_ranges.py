@@ -53,12 +53,14 @@ class KeyField:
         """The SQL expression whose values `build_filter` expects."""
         return ENCODINGS[self.data_type.typeName()].format(self.path)
 
-    def build_filter(self, ranges: Sequence[tuple[Any, Any]]) -> str:
-        """Build a predicate that matches the inclusive ranges and NULL, which is also the key of the control rows."""
+    def build_filter(self, ranges: Sequence[tuple[Any, Any]], *, with_null: bool = True) -> str:
+        """Build a predicate that matches the inclusive ranges and, by default, NULL: the key of the control rows."""
         if self.data_type.typeName() in INTEGER_SUFFIXES:
             ranges = [_round_outward(low, high) for low, high in ranges]
         conditions = [f"({self._build_bound('>=', low)} AND {self._build_bound('<=', high)})" for low, high in ranges]
-        return f"({' OR '.join([*conditions, f'{self.path} IS NULL'])})"
+        if with_null:
+            conditions.append(f"{self.path} IS NULL")
+        return f"({' OR '.join(conditions) or 'FALSE'})"
 
     def _build_bound(self, operator: str, value: Any) -> str:
         literal = self._format_literal(value, upper=operator == "<=")

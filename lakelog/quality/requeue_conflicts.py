@@ -9,6 +9,7 @@ from __future__ import annotations
 from typing import TYPE_CHECKING
 
 from lakelog.latest import silver
+from lakelog.latest.lookup import collect_keys
 from lakelog.log import bronze
 from lakelog.metadata import extent
 from lakelog.metadata.progress import read_progress
@@ -40,13 +41,11 @@ def find_conflicting_keys(log: TopicLog, corrected: DataFrame, end: LogEnd) -> l
     Args:
         corrected: Quarantine rows with ``old_partition``, as produced by `requeue.Correction`.
 
-    Cost: one small Spark job for the batches, and one scan of the latest table's keys and the unmerged log. With
-    barriers, scans the entire log.
+    Cost: one small Spark job for the batches, and one scan of the keys' ranges in the latest table and the unmerged
+    log. With barriers, it covers the merged log too.
     """
     requeued = _locate_records(log, corrected)
-    existing = _read_existing(log, end)
-    if log.rule.versioned:
-        existing = existing.join(requeued.select("partition", "key").distinct(), ["partition", "key"], "left_semi")
+    existing = collect_keys(log, requeued).scan(_read_existing(log, end))
     conflicts = requeued.join(_summarize_keys(log, existing), ["partition", "key"]).filter(
         F.coalesce(_would_overwrite(log), F.lit(False))
     )

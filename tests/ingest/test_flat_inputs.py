@@ -13,7 +13,7 @@ from pyspark.sql import functions as F
 from lakelog import InvalidRecords, Lake, types_like
 from lakelog.model.mapping import RowMapping
 from lakelog.model.records import Types
-from lakelog.sources.table.changes import Changes, build_records, find_tombstones
+from lakelog.sources.table.changes import Changes, RemovedKeys, build_records
 
 KEY = "order_id BIGINT"
 VALUE = "customer STRING, amount DECIMAL(12,2), quantity INT, paid BOOLEAN, order_date DATE, updated_at TIMESTAMP"
@@ -202,7 +202,7 @@ def test_change_feed_deletes_a_row_with_a_column_named_key(spark, parse_rows, ma
     removed, added = (spark.sql(f"SELECT {number} AS id, 'OPS' AS key") for number in (1, 2))
     types = Types(added.select("id").schema, added.select("key").schema)
     changes = Changes(removed, added)
-    records = build_records(changes, find_tombstones(changes, added, types, RowMapping.of(**mapping)))
+    records = build_records(changes, RemovedKeys(changes, added, types, RowMapping.of(**mapping)).tombstones)
     rows = parse_rows(records, "id INT", "key STRING", policy="ignore", mapping=mapping)
     assert rows.select("key.id", "tombstone").collect() == [(1, True), (2, False)]
 

@@ -8,8 +8,9 @@ from functools import partial
 from typing import TYPE_CHECKING, Any
 
 from lakelog.api.binding.context import TopicContext
-from lakelog.api.operations.appending.append import append_prepared, create_append_gate, read_current_rows
+from lakelog.api.operations.appending.append import append_prepared, create_append_gate
 from lakelog.api.operations.appending.checklist import STATED_ROW_CHECKS, carry_columns
+from lakelog.checks.known_keys import CurrentRows
 from lakelog.checks.partial import complete_again
 from lakelog.errors import InvalidRequest
 from lakelog.ingest.inputs.opening import FileOptions
@@ -103,7 +104,7 @@ def _complete_partial_updates(context: TopicContext, log: TopicLog, request: Req
         request = replace(request, rows=frames.checkpoint_lazily(request.rows))
         if not request.rows.filter(derived.read_header(derived.PARTIAL).isNotNull()).count():
             return carry_columns(context, log, request, end, now)
-        return complete_again(log, request, read_current_rows(context, log, end), now)
+        return complete_again(log, request, CurrentRows(context.log, log, end), now)
 
 
 def _preview_requeue(

@@ -6,7 +6,7 @@ there are some do further jobs compare them with the topic's keys and locate the
 
 from __future__ import annotations
 
-from collections.abc import Mapping, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from typing import TYPE_CHECKING
 
 from lakelog.ingest.columns import fold_name
@@ -103,9 +103,9 @@ def confirm_suspects(
         accepted = rows.filter(F.col("problem").isNull() if rules is None else screening.is_accepted(rules))
         found = accepted.filter(F.col(column).isNotNull())
         if kind == EMPTY_ORDER:
-            found = _keep_lost_updates(log, found, accepted, request.read_known_keys(), checks[kind][0])
+            found = _keep_lost_updates(log, found, accepted, request.read_known_keys(found), checks[kind][0])
         elif kind == PADDED_KEY:
-            found = _keep_second_keys(found, accepted, request.read_known_keys(), checks[kind])
+            found = _keep_second_keys(found, accepted, request.read_known_keys, checks[kind])
         problem = F.concat(F.lit(f"{kind}\t"), column).alias("problem")
         found = frames.checkpoint_lazily(found.select("src", "block", "row_order", "line", problem))
         if count := found.count():
@@ -130,7 +130,7 @@ def _keep_lost_updates(
     rivals = batch.filter(_has_value(F.col(field.sql), field)).select("key", place.alias("place"))
     if known is not None:
         version = F.col("version.v0" if len(log.rule.columns) > 1 else "version")
-        stored = known.filter(_has_value(version, field)).select("key").join(suspects, "key", "left_semi")
+        stored = known.filter(_has_value(version, field)).select("key")
         rivals = rivals.unionByName(stored, allowMissingColumns=True)
     rivals = rivals.toDF("rival", "place")
     is_rival = (F.col("key") == F.col("rival")) & (F.col("place").isNull() | (F.col("place") < place))
@@ -145,7 +145,7 @@ def _keep_lost_updates(
 
 
 def _keep_second_keys(
-    suspects: DataFrame, batch: DataFrame, known: DataFrame | None, fields: Sequence[Field]
+    suspects: DataFrame, batch: DataFrame, look_up: Callable[[DataFrame], DataFrame | None], fields: Sequence[Field]
 ) -> DataFrame:
     """Keep the rows whose key is new, and exists without its padding."""
     trimmed = F.col("key")
@@ -153,10 +153,9 @@ def _keep_second_keys(
         text = F.btrim(F.col(field.sql), F.lit(PADDING))
         trimmed = trimmed.withField(quote_identifier(field.name), text) if len(field.path) > 1 else text
     twins = batch.filter("NOT tombstone").select("key")
+    known = look_up(suspects.select(F.explode(F.array("key", trimmed)).alias("key")))
     if known is not None:
-        # In this order, the small side of each join can be broadcast.
-        wanted = suspects.select(F.explode(F.array("key", trimmed)).alias("key"))
-        live = known.filter("NOT tombstone").select("key").join(wanted, "key", "left_semi")
+        live = known.filter("NOT tombstone").select("key")
         # A key that an earlier file has deleted is new again.
         deletes = batch.filter("tombstone").groupBy("key").agg(F.min("src"))
         existing = live.join(deletes, "key", "left").toDF("existing", "deleted_in")

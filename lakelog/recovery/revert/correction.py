@@ -12,6 +12,7 @@ from dataclasses import dataclass, replace
 from typing import TYPE_CHECKING
 from urllib.parse import unquote
 
+from lakelog.checks.known_keys import CurrentRows
 from lakelog.checks.partial import complete_again
 from lakelog.errors import NOTHING_WRITTEN, Refused
 from lakelog.ingest.files.file_order import format_file_path
@@ -19,6 +20,7 @@ from lakelog.ingest.identity import expand_glob, normalize_path
 from lakelog.ingest.request import Request
 from lakelog.ingest.staging.spark import validate_records
 from lakelog.latest.history import describe_skipped_changes
+from lakelog.latest.lookup import KeySet, collect_keys
 from lakelog.latest.ordering_sql import build_from_offsets_sql
 from lakelog.log import ledger
 from lakelog.log.ledger import Placement, SourceToken
@@ -233,16 +235,14 @@ def _guess_place(order: LoadOrder, end: LogEnd, paths: Sequence[str], token: Sou
 
 
 def take_place(
-    log: TopicLog, request: Request, correction: FileCorrection, current: DataFrame, end: LogEnd, now: int
+    log: TopicLog, request: Request, correction: FileCorrection, current: CurrentRows, end: LogEnd, now: int
 ) -> Request:
     """Return the records of a request that leave the table as it would be had they been in the reverted load's place.
-
-    ``current`` has each key's latest record at ``end``.
 
     Raises:
         Refused: That place is in doubt and some keys have rows, or a direct append would be empty (WOULD_OVERWRITE).
 
-    Cost: reads the log from the reverted load on, and the keys of the latest table.
+    Cost: reads the log from the reverted load on, and looks up the request's keys.
     """
     rows = frames.checkpoint_lazily(request.rows)
     records = validate_records(log, _select_corrected(rows, correction), now).filter("problem IS NULL")
@@ -279,7 +279,7 @@ def take_place(
 
 
 def _may_replace_removed_loads(
-    log: TopicLog, records: DataFrame, fates: DataFrame, correction: FileCorrection, current: DataFrame, end: LogEnd
+    log: TopicLog, records: DataFrame, fates: DataFrame, correction: FileCorrection, current: CurrentRows, end: LogEnd
 ) -> bool:
     """Return whether a record that would be appended may replace a later change that the log no longer has."""
     if not correction.gaps:
@@ -297,7 +297,7 @@ def _select_corrected(rows: DataFrame, correction: FileCorrection) -> DataFrame:
 
 
 def _decide_fates(
-    log: TopicLog, records: DataFrame, correction: FileCorrection, current: DataFrame, end: LogEnd
+    log: TopicLog, records: DataFrame, correction: FileCorrection, current: CurrentRows, end: LogEnd
 ) -> DataFrame:
     """Decide the ``fate`` of each corrected record that cannot be appended as it is, by its ``row_order``.
 
@@ -310,7 +310,7 @@ def _decide_fates(
         log.rule.version().alias("own_version"),
         _wins_by_arrival(log).alias("by_arrival"),
     )
-    candidates, is_complete = _read_candidates(log, correction, current, end)
+    candidates, is_complete = _read_candidates(log, correction, collect_keys(log, records), current, end)
     version = F.col("version")
     own_version = F.col("own_version")
     is_later = F.col("is_later")
@@ -357,9 +357,9 @@ def _wins_by_arrival(log: TopicLog) -> Column:
 
 
 def _read_candidates(
-    log: TopicLog, correction: FileCorrection, current: DataFrame, end: LogEnd
+    log: TopicLog, correction: FileCorrection, keys: KeySet, current: CurrentRows, end: LogEnd
 ) -> tuple[DataFrame, bool]:
-    """Read the current rows and the later records. Also return whether none of those records is missing."""
+    """Read the keys' current rows and later records. Also return whether none of those records is missing."""
 
     def project(rows: DataFrame, version: Column, *, is_current: bool) -> DataFrame:
         return rows.select(
@@ -371,12 +371,12 @@ def _read_candidates(
             F.lit(is_current).alias("is_current"),
         )
 
-    stored = project(current, F.col("version"), is_current=True)
+    stored = project(current.look_up(keys), F.col("version"), is_current=True)
     if not correction.later or not correction.is_known:
         return stored, correction.is_known
     compacted = [part for part in correction.later if is_compacted(end, part)]
     evidence, missing = recover(log, end, Evidence(None, correction.starts, compacted=compacted), compacted)
-    records = project(evidence.read_records(log, end), log.rule.version(), is_current=False)
+    records = project(keys.scan(evidence.read_records(log, end)), log.rule.version(), is_current=False)
     return stored.unionAll(records.filter("is_later")), not missing
 
 

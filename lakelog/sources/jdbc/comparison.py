@@ -12,6 +12,7 @@ from typing import TYPE_CHECKING, Any
 from lakelog.api.operations.appending import append, sync
 from lakelog.api.operations.appending.parsing import parse_input
 from lakelog.api.topic import Topic
+from lakelog.checks.known_keys import CurrentRows
 from lakelog.errors import NOTHING_WRITTEN, InvalidRequest, Refused
 from lakelog.ingest.columns import fold_name, list_names
 from lakelog.ingest.inputs.mapping import translate_mapping_errors
@@ -20,9 +21,9 @@ from lakelog.ingest.inputs.tabular import flatten_type, flatten_types
 from lakelog.ingest.request import Request
 from lakelog.ingest.values.conversion import convert_column
 from lakelog.latest.erasure import erased_keys
+from lakelog.latest.lookup import collect_keys
 from lakelog.model.equality import build_comparable_sql
 from lakelog.model.hints import compare_hint
-from lakelog.model.limits import BROADCAST_MAX_KEYS
 from lakelog.model.mapping import RowMapping
 from lakelog.model.names import format_json_key, quote_identifier, quote_literal
 from lakelog.model.problems import split_problem
@@ -142,25 +143,22 @@ class Comparison:
             .filter("kind IS NOT NULL")
         )
 
-    def _read_current(self) -> DataFrame:
+    def _open_current(self) -> CurrentRows:
         context = self.topic._context
         end = context.prepare_operation(dry_run=True)
-        return append.read_current_rows(context, context.log, end).filter(self._scope.topic)
+        return CurrentRows(context.log, context.log, end)
 
-    def _hint(self, keys: DataFrame) -> DataFrame:
-        return keys.hint("broadcast") if self.count <= BROADCAST_MAX_KEYS else keys
-
-    def _drop_changed(self, suspects: DataFrame, current: DataFrame) -> DataFrame:
+    def _drop_changed(self, suspects: DataFrame, current: CurrentRows) -> DataFrame:
         """Drop the suspects for which the topic has had a record since the first read."""
-        earlier = self._hint(suspects.selectExpr("key", "seen AS earlier"))
-        pairs = current.select("key", _select_identity()).join(earlier, "key")
+        stored = current.look_up(collect_keys(current.log, suspects))
+        pairs = stored.select("key", _select_identity()).join(suspects.selectExpr("key", "seen AS earlier"), "key")
         return suspects.join(pairs.filter("NOT seen <=> earlier").select("key"), "key", "left_anti")
 
     def drop_arrived(self) -> bool:
         """Drop the suspects whose changes have reached the topic, and return whether there were any."""
         before = self.count
         with tables.translate_errors(self.topic.name):
-            self._suspects = frames.checkpoint_lazily(self._drop_changed(self._suspects, self._read_current()))
+            self._suspects = frames.checkpoint_lazily(self._drop_changed(self._suspects, self._open_current()))
             self.count = self._suspects.count()
         return self.count < before
 
@@ -182,8 +180,7 @@ class Comparison:
         if self.count:
             with self._source.connection.translate_errors(), tables.translate_errors(self.topic.name):
                 types = self._log.types
-                keys = self._hint(self._suspects.select("key"))
-                again = self._read_table().join(keys, "key", "left_semi")
+                again = collect_keys(self._log, self._suspects).match(self._read_table())
                 self._log = replace(self._log, types=types)
                 again = again.selectExpr("key", "value AS later", "in_source AS still_in_source")
                 is_stable = (
@@ -234,7 +231,7 @@ class Comparison:
         if not self.count:
             return result
         if result.extra and not confirm:
-            live = self._read_current().filter("NOT tombstone").count()
+            live = self._open_current().read_all().filter(self._scope.topic).filter("NOT tombstone").count()
             if result.extra > limit * live:
                 raise Refused(
                     f"{topic.name}: the repair would delete {result.extra:,} of {format_count(live, 'row')}, more than"
@@ -251,10 +248,10 @@ class Comparison:
         suspects = self._suspects.filter("problem IS NULL")
         records = suspects.select("key", value.alias("value"), F.expr("kind = 'extra' AS tombstone"))
 
-        def narrow(dump: Request, current: DataFrame) -> tuple[Request, DataFrame]:
+        def narrow(dump: Request, current: CurrentRows) -> tuple[Request, DataFrame]:
             unchanged = self._drop_changed(suspects, current).select("key")
             dump = replace(dump, rows=dump.rows.join(unchanged, "key", "left_semi"))
-            return sync.restrict_to_listed_keys(dump, current, broadcast=self.count <= BROADCAST_MAX_KEYS)
+            return sync.restrict_to_listed_keys(dump, current)
 
         appended, difference = sync.sync_rows(topic._context, records, RowMapping(), narrow=narrow)
         assert appended is not None and difference is not None

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import contextlib
 import copy
-import functools
 import json
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, replace
@@ -21,7 +20,7 @@ from lakelog.metadata.tail import read_log_end
 from lakelog.model.hazards import Hazard, apply_policy
 from lakelog.model.hints import compare_hint, configure_hint, copy_hint
 from lakelog.model.input_settings import DROPPED_COLUMN
-from lakelog.model.limits import BROADCAST_MAX_KEYS, INTERPRETED_MAX_ROWS
+from lakelog.model.limits import INTERPRETED_MAX_ROWS
 from lakelog.model.names import quote_identifier
 from lakelog.model.records import UNUSED_FIELD, as_datetime, build_size_sql, format_ddl
 from lakelog.model.results import Appended, Taken
@@ -240,10 +239,10 @@ def _append_differences(topic: Topic, reader: JdbcTableReader, plan: ReadPlan) -
 
 def _choose_narrowing(plan: ReadPlan) -> sync.Narrow | None:
     if plan.scope != digests.ALL_KEYS:
-        return lambda dump, current: (dump, current.filter(plan.scope.topic))
+        return lambda dump, current: (dump, current.read_all().filter(plan.scope.topic))
     if plan.extent.is_whole:
         return None
-    return functools.partial(sync.restrict_to_listed_keys, broadcast=plan.extent.rows <= BROADCAST_MAX_KEYS)
+    return sync.restrict_to_listed_keys
 
 
 def _build_result(

@@ -9,6 +9,7 @@ from dataclasses import dataclass, field
 from typing import TYPE_CHECKING, NamedTuple
 
 from lakelog.api.operations.appending.sync import sync_rows
+from lakelog.checks.known_keys import CurrentRows
 from lakelog.errors import NOTHING_WRITTEN, InvalidRequest, Refused
 from lakelog.ingest.inputs.mapping import parse_known_columns, translate_mapping_errors
 from lakelog.ingest.inputs.opening import FileOptions
@@ -124,7 +125,7 @@ def _find_missing_rows(topic: Topic, source: KafkaSettings, connection: Connecti
             records = decode_messages(topic, messages, decoding, source, only_keys=True)
             records = frames.checkpoint_lazily(records.select("key", "problem"))
         invalid = records.filter("problem IS NOT NULL")
-        rows = rows.join(records.select("key"), "key", "left_anti")
+        rows = rows.join(records.select("key").hint("merge"), "key", "left_anti")
     return _Missing(frames.checkpoint_lazily(rows.select("partition", "offset")), invalid)
 
 
@@ -161,7 +162,7 @@ def _delete_rows(topic: Topic, missing: DataFrame) -> Appended | None:
     """Sync the missing rows with an empty dump. A key that has changed since has another offset, and stays."""
     empty = topic.spark.createDataFrame([], build_schema(key=topic.types.key, value=topic.types.value))
 
-    def narrow(dump: Request, current: DataFrame) -> tuple[Request, DataFrame]:
-        return dump, current.join(missing, ["partition", "offset"], "left_semi")
+    def narrow(dump: Request, current: CurrentRows) -> tuple[Request, DataFrame]:
+        return dump, current.read_all().join(missing, ["partition", "offset"], "left_semi")
 
     return sync_rows(topic._context, empty, RowMapping(), narrow=narrow, skip_if_equal=True)[0]

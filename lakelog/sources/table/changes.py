@@ -2,108 +2,167 @@
 
 from __future__ import annotations
 
+from dataclasses import dataclass
+from functools import cached_property
 from typing import TYPE_CHECKING
 
 from lakelog.api.binding.context import TopicContext
-from lakelog.api.operations.appending.append import read_current_rows
+from lakelog.checks.known_keys import CurrentRows
 from lakelog.ingest.inputs.flattening import has_flat_columns
 from lakelog.ingest.inputs.mapping import parse_known_columns, translate_mapping_errors
 from lakelog.ingest.inputs.opening import FileOptions, open_input
 from lakelog.ingest.inputs.tabular import EXTRA
 from lakelog.latest.erasure import erased_keys
+from lakelog.latest.lookup import KeySet, collect_keys
 from lakelog.model.equality import build_comparable_sql
 from lakelog.model.mapping import RowMapping
 from lakelog.model.records import Types, build_not_null_sql
 from lakelog.model.spark_functions import F
 from lakelog.model.warning import warn
+from lakelog.sources.table.key_scan import filter_by_ranges
 from lakelog.sources.table.versions import align_columns
 from lakelog.storage import frames
 from lakelog.storage.change_feed import Changes
 
 if TYPE_CHECKING:
-    from pyspark.sql import DataFrame
+    from pyspark.sql import Column, DataFrame
 
 ROW = "source_row"
 KEY = "record_key"
 
 
 def build_records(changes: Changes, tombstones: DataFrame | None) -> DataFrame:
-    """Return the added rows, preceded by the result of `find_tombstones`."""
+    """Return the added rows, preceded by the result of `RemovedKeys.tombstones`."""
     return changes.added if tombstones is None else tombstones.unionByName(changes.added, allowMissingColumns=True)
 
 
-def find_tombstones(changes: Changes, table: DataFrame, types: Types, mapping: RowMapping) -> DataFrame | None:
-    """Return a tombstone for each removed row whose key has left the table, or None if every key was added back.
+@dataclass(frozen=True)
+class RemovedKeys:
+    """What has become of the keys of a table's removed rows.
 
     Comparing keys after the mapping covers a delete, an update of the key, an update that makes a row fail ``where``,
-    and an overwrite alike. It also keeps a key live when only an older row of it is deleted from a table of events.
-    A tombstone carries the removed row, so under a versioned ordering rule it ties with that row and wins by offset.
+    and an overwrite alike. A key is *dropped* if no added row has it. The table may still have others.
 
-    Args:
+    Attributes:
         table: The whole table after the change.
-        mapping: The source's mapping. It is used to find keys; the append applies it to the result.
+        mapping: The source's mapping. It is used to find keys; the append applies it to the tombstones.
+        version: Selects a record's ordering value. Only `count_lowered` needs it.
 
-    Cost: One Spark job that joins the removed and added keys. If some are not added back, the result scans the table.
+    Cost: one grouping of the removed and added keys. Dropped keys are looked up in the table once, within their ranges.
     """
-    added = changes.added
-    flag = "_tombstone" if has_flat_columns(added, types, mapped=mapping.transforms) else "tombstone"
-    removed = align_columns(changes.removed, added).withColumn(flag, F.lit(True))
-    # A row without a key has never been in the topic, and its tombstone would be invalid.
-    keyed = _pair_with_keys(removed, types, mapping).filter(build_not_null_sql(f"{KEY}.key", types.key))
-    candidates = keyed.join(_pair_with_keys(added, types, mapping), KEY, "left_anti")
-    with translate_mapping_errors(mapping):
-        if candidates.isEmpty():
+
+    changes: Changes
+    table: DataFrame
+    types: Types
+    mapping: RowMapping
+    version: Column | None = None
+
+    @cached_property
+    def tombstones(self) -> DataFrame | None:
+        """A tombstone for each removed row whose key has left the table, or None if no key is dropped.
+
+        A key stays live when only an older row of it is deleted from a table of events. A tombstone carries the removed
+        row, so under a versioned ordering rule it ties with that row and wins by offset.
+        """
+        if not self._counts["dropped"]:
             return None
-    # In this order the small side of both joins can be broadcast.
-    table_keys = _pair_with_keys(align_columns(table, added), types, mapping).select(KEY)
-    remaining = table_keys.join(candidates, KEY, "left_semi")
-    return candidates.join(remaining, KEY, "left_anti").select(f"{ROW}.*")
+        gone = self._select_places(self._differences.filter("is_dropped"))
+        if self._surviving.count:
+            gone = gone.join(self._select_places(self._remaining), KEY, "left_anti")
+        removed = filter_by_ranges(self._removed, self._dropped, self.types, self.mapping)
+        pairs = _pair_with_keys(removed, self.types, self.mapping)
+        return pairs.join(self._dropped.hint_join(gone), KEY, "left_semi").select(f"{ROW}.*")
 
+    def count_outdated(self, context: TopicContext) -> int:
+        """Count the keys whose row in the topic is a removed row, and for which the table still has other rows.
 
-def count_outdated_keys(context: TopicContext, changes: Changes, table: DataFrame, mapping: RowMapping) -> int:
-    """Count the keys whose row in the topic is a removed row, and for which the table still has other rows.
-
-    Cost: a scan of the table's keys. If a removed key has rows left, also a join with the topic's rows.
-    """
-    log = context.log
-
-    def parse(rows: DataFrame) -> DataFrame:
-        return select_content(_parse(align_columns(rows, changes.added), log.types, mapping))
-
-    def select_content(records: DataFrame) -> DataFrame:
-        return records.selectExpr("key", f"{build_comparable_sql('value', log.types.value)} AS content")
-
-    removed = parse(changes.removed).join(parse(changes.added), "key", "left_anti")
-    others = parse(table).join(removed, "key", "left_semi")
-    with translate_mapping_errors(mapping):
-        if others.isEmpty():
+        Cost: only if a dropped key has rows left, a lookup of its values in the table and in the topic.
+        """
+        if not self._counts["dropped"] or not self._surviving.count:
             return 0
-        current = select_content(read_current_rows(context, log, context.read_end()))
-        return current.intersect(removed).subtract(others).join(others, "key", "left_semi").count()
+        log = context.log
 
+        def select_content(records: DataFrame) -> DataFrame:
+            return records.selectExpr("key", f"{build_comparable_sql('value', log.types.value)} AS content")
 
-def count_lowered_keys(context: TopicContext, changes: Changes, mapping: RowMapping) -> int:
-    """Count the keys whose row in the topic is a removed row that outranks the added rows of the key.
+        with translate_mapping_errors(self.mapping):
+            # A key that has only moved to another partition has an added row.
+            added = self._look_up(self.changes.added, self._surviving).select("key")
+            keys = collect_keys(log, self._surviving.rows.join(added, "key", "left_anti"))
+            removed = select_content(self._look_up(self.changes.removed, keys))
+            others = select_content(self._look_up(self.table, keys))
+            current = select_content(_open_current(context).look_up(keys))
+            return current.intersect(removed).subtract(others).count()
 
-    Cost: one Spark job that groups the removed and added rows. If an ordering value has fallen, also a join with the
-    topic's rows.
-    """
-    log = context.log
-    version = log.rule.version()
-    removed = _parse(align_columns(changes.removed, changes.added), log.types, mapping)
-    added = _parse(changes.added, log.types, mapping)
-    sides = removed.select("key", version.alias("removed")).unionByName(
-        added.select("key", version.alias("added")), allowMissingColumns=True
-    )
-    highest = sides.groupBy("key").agg(F.max("removed").alias("removed"), F.max("added").alias("added"))
-    # The append itself reports an ordering value that has become NULL.
-    lowered = highest.filter("removed > added")
-    with translate_mapping_errors(mapping):
-        if lowered.isEmpty():
+    def count_lowered(self, context: TopicContext) -> int:
+        """Count the keys whose row in the topic is a removed row that outranks the added rows of the key.
+
+        Cost: only if an ordering value has fallen, a lookup in the topic.
+        """
+        if not self._counts["lowered"]:
             return 0
+        lowered = self._differences.filter("NOT is_dropped")
         # The topic lacks a removed row that has been reverted.
-        current = read_current_rows(context, log, context.read_end()).select("key", version.alias("removed"))
-        return current.join(lowered, ["key", "removed"], "left_semi").count()
+        current = _open_current(context).look_up(collect_keys(context.log, lowered))
+        versions = current.select("key", context.log.rule.version().alias("removed"))
+        return versions.join(lowered, ["key", "removed"], "left_semi").count()
+
+    @cached_property
+    def _removed(self) -> DataFrame:
+        """The removed rows, flagged as tombstones."""
+        added = self.changes.added
+        flag = "_tombstone" if has_flat_columns(added, self.types, mapped=self.mapping.transforms) else "tombstone"
+        return align_columns(self.changes.removed, added).withColumn(flag, F.lit(True))
+
+    @cached_property
+    def _differences(self) -> DataFrame:
+        """The keys that are dropped, or whose highest ``removed`` version is above those of their added rows."""
+        version = F.lit(0) if self.version is None else self.version
+
+        def select_side(rows: DataFrame, *, is_removed: bool) -> DataFrame:
+            records = _parse(rows, self.types, self.mapping)
+            return records.select("key", "partition", version.alias("version"), F.lit(is_removed).alias("is_removed"))
+
+        sides = select_side(self._removed, is_removed=True).unionAll(select_side(self.changes.added, is_removed=False))
+        # A row without a key has never been in the topic, and its tombstone would be invalid.
+        keys = sides.filter(build_not_null_sql("key", self.types.key)).groupBy("key", "partition")
+        summaries = keys.agg(
+            F.expr("bool_and(is_removed) AS is_dropped"),
+            F.expr("max(if(is_removed, version, NULL)) AS removed"),
+            F.expr("max(if(is_removed, NULL, version)) AS added"),
+        )
+        # The append itself reports an ordering value that has become NULL.
+        return frames.checkpoint_lazily(summaries.filter("is_dropped OR removed > added"), ordered=False)
+
+    @cached_property
+    def _counts(self) -> dict[str, int]:
+        is_dropped = F.col("is_dropped").cast("int")
+        with translate_mapping_errors(self.mapping):
+            return frames.sum_columns(self._differences, dropped=is_dropped, lowered=1 - is_dropped)
+
+    @cached_property
+    def _dropped(self) -> KeySet:
+        return KeySet.collect(self._differences.filter("is_dropped"), self.types.key)
+
+    @cached_property
+    def _remaining(self) -> DataFrame:
+        """The ``key`` and ``partition`` of the table's rows that have a dropped key."""
+        remaining = self._look_up(self.table, self._dropped).select("key", "partition")
+        return frames.checkpoint_lazily(remaining, ordered=False)
+
+    @cached_property
+    def _surviving(self) -> KeySet:
+        with translate_mapping_errors(self.mapping):
+            return KeySet.collect(self._remaining.distinct(), self.types.key)
+
+    def _look_up(self, rows: DataFrame, keys: KeySet) -> DataFrame:
+        """Return the records that an append would make of those of a table's rows that have one of the keys."""
+        in_range = filter_by_ranges(align_columns(rows, self.changes.added), keys, self.types, self.mapping)
+        return keys.match(_parse(in_range, self.types, self.mapping))
+
+    @staticmethod
+    def _select_places(rows: DataFrame) -> DataFrame:
+        return rows.select(F.struct("key", "partition").alias(KEY))
 
 
 def select_new_rows(changes: Changes) -> DataFrame:
@@ -114,7 +173,7 @@ def select_new_rows(changes: Changes) -> DataFrame:
         rows.select(F.struct("*").alias(ROW)).withColumn(KEY, content)
         for rows in (align_columns(changes.removed, added), added)
     )
-    return after.join(before.select(KEY), KEY, "left_anti").select(f"{ROW}.*")
+    return after.join(before.select(KEY).hint("merge"), KEY, "left_anti").select(f"{ROW}.*")
 
 
 def has_repeated_keys(rows: DataFrame, types: Types, mapping: RowMapping) -> bool:
@@ -132,15 +191,19 @@ def drop_erased(context: TopicContext, rows: DataFrame, mapping: RowMapping) -> 
     if is_erased is None:
         return rows
     pairs = _pair_with_keys(rows, log.types, mapping)
-    live = read_current_rows(context, log, end).filter("NOT tombstone").select("key")
-    gone = pairs.filter(is_erased).selectExpr(f"{KEY}.key").distinct().join(live, "key", "left_anti")
     with translate_mapping_errors(mapping):
-        gone = frames.checkpoint_lazily(gone)
+        erased = collect_keys(log, pairs.filter(is_erased).selectExpr(f"{KEY}.key").distinct())
+        live = CurrentRows(log, log, end).look_up(erased).filter("NOT tombstone").select("key")
+        gone = frames.checkpoint_lazily(erased.rows.join(live, "key", "left_anti"))
         count = gone.count()
     if not count:
         return rows
     warn(f"{log.name} {erased_keys.describe_erased(count)}")
     return pairs.join(F.broadcast(gone), F.expr(f"{KEY}.key = key"), "left_anti").select(f"{ROW}.*")
+
+
+def _open_current(context: TopicContext) -> CurrentRows:
+    return CurrentRows(context.log, context.log, context.read_end())
 
 
 def _pair_with_keys(rows: DataFrame, types: Types, mapping: RowMapping) -> DataFrame:

@@ -16,13 +16,13 @@ from lakelog.log.loads import Appends
 from lakelog.metadata.commit_effects import read_effect
 from lakelog.sources.table import changes, input_keys, versions
 from lakelog.sources.table.appends import extend_columns, find_schema_version
-from lakelog.sources.table.changes import select_new_rows
+from lakelog.sources.table.changes import RemovedKeys, select_new_rows
 from lakelog.sources.table.commits import Commit, Kind, read_commits
 from lakelog.sources.table.planning.plan import Facts, Feed, LoadedVersion, Method, Span
 from lakelog.sources.table.position import TablePosition
 from lakelog.sources.table.restores import find_first_read, list_loaded_versions
 from lakelog.sources.table.reverted import read_new_events
-from lakelog.sources.table.settings import TableSettings
+from lakelog.sources.table.settings import IGNORE, TableSettings
 from lakelog.storage import history
 from lakelog.storage.change_feed import Changes, translate_missing_files
 
@@ -44,6 +44,7 @@ class VersionFacts(Facts):
         self._batches: dict[int, DataFrame] = {}
         self._find_changes = functools.cache(self._find_changes_once)
         self.read_changes = functools.cache(self._read_changes_once)
+        self._find_removed_keys = functools.cache(self._find_removed_keys_once)
         self.find_tombstones = functools.cache(self._find_tombstones_once)
 
     def is_empty(self) -> bool:
@@ -112,14 +113,13 @@ class VersionFacts(Facts):
         if self._source.transform:
             # Only the function could tell which removed row the topic's row was made of.
             return 0
-        table = self._read_pinned(span.after)
-        return changes.count_outdated_keys(self._topic._context, self.read_changes(span), table, self._source.mapping)
+        return self._find_removed_keys(span).count_outdated(self._topic._context)
 
     def count_lowered_keys(self, span: Span) -> int:
         # Only a transform could tell the ordering values of the removed rows.
         if self._source.transform or not self._topic.rule.columns:
             return 0
-        return changes.count_lowered_keys(self._topic._context, self.read_changes(span), self._source.mapping)
+        return self._find_removed_keys(span).count_lowered(self._topic._context)
 
     def read_table(self, version: int) -> DataFrame:
         """Return all rows of a version, with the columns that were added since."""
@@ -184,12 +184,18 @@ class VersionFacts(Facts):
         added = found.added if span.method is Method.RELOAD else self._add_later_columns(found.added, span.after)
         return Changes(found.removed, self.drop_erased(added) if span.drops_erased else added)
 
-    def _find_tombstones_once(self, span: Span) -> DataFrame | None:
-        found = self.read_changes(span)
+    def _find_removed_keys_once(self, span: Span) -> RemovedKeys:
+        rule = self._topic.rule
+        # The removed rows of a table of events are never loaded, so their ordering values need not be valid.
+        version = rule.version() if rule.columns and self._source.removed_rows != IGNORE else None
         table = self._read_pinned(span.after)
-        if self._source.transform:
-            return input_keys.find_removed_keys(found, table, self._topic.types, self._source)
-        return changes.find_tombstones(found, table, self._topic.types, self._source.mapping)
+        return RemovedKeys(self.read_changes(span), table, self._topic.types, self._source.mapping, version)
+
+    def _find_tombstones_once(self, span: Span) -> DataFrame | None:
+        if not self._source.transform:
+            return self._find_removed_keys(span).tombstones
+        table = self._read_pinned(span.after)
+        return input_keys.find_removed_keys(self.read_changes(span), table, self._topic.types, self._source)
 
     def _read_batch(self, version: int, table: DataFrame) -> DataFrame:
         """Return the rows that were loaded for a version, with the columns of ``table``."""

@@ -13,11 +13,13 @@ from lakelog.ingest.columns import fold_name
 from lakelog.ingest.inputs.mapping import translate_mapping_errors
 from lakelog.ingest.inputs.tabular import INTERNAL, flatten_type
 from lakelog.ingest.transforms.removed_keys import KEY_ADVICE, list_key_inputs, list_key_items
+from lakelog.latest.lookup import KeySet
 from lakelog.model.names import quote_identifier
 from lakelog.model.records import Types
 from lakelog.model.spark_functions import F
 from lakelog.sources.table.settings import TableSettings
 from lakelog.sources.table.versions import align_columns
+from lakelog.storage import frames
 from lakelog.storage.change_feed import Changes
 
 if TYPE_CHECKING:
@@ -31,18 +33,20 @@ INPUTS = f"{INTERNAL}inputs"
 def find_removed_keys(changes: Changes, table: DataFrame, types: Types, source: TableSettings) -> DataFrame | None:
     """Return `KEY` and `INPUTS` for each key that has left the table, or None if every key was added back.
 
-    Cost: as for `changes.find_tombstones`.
+    Cost: as for `changes.RemovedKeys`.
     """
     removed, added, current = (
         _select_keys(align_columns(rows, changes.added), types, source)
         for rows in (changes.removed, changes.added, table)
     )
-    candidates = removed.join(added, KEY, "left_anti")
     with translate_mapping_errors(source.mapping):
-        if candidates.isEmpty():
+        candidates = removed.join(added.hint("merge"), KEY, "left_anti").dropDuplicates([KEY])
+        candidates = frames.checkpoint_lazily(candidates, ordered=False)
+        keys = KeySet.collect(candidates.select(F.col(KEY).alias("key")), types.key)
+        if not keys.count:
             return None
-    remaining = current.select(KEY).join(candidates, KEY, "left_semi")
-    return candidates.join(remaining, KEY, "left_anti").dropDuplicates([KEY])
+        remaining = keys.scan(current.select(F.col(KEY).alias("key"))).distinct().toDF(KEY)
+        return frames.checkpoint_lazily(candidates.join(keys.hint_join(remaining), KEY, "left_anti"), ordered=False)
 
 
 def has_repeated_keys(rows: DataFrame, types: Types, source: TableSettings) -> bool:

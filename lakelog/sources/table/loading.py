@@ -22,6 +22,7 @@ from lakelog.sources.table.reading import Records, VersionReader
 from lakelog.sources.table.restores import explain_restore, find_restores
 from lakelog.sources.table.settings import TableSettings
 from lakelog.sources.table.sharing import build_token, group_versions, name_versions
+from lakelog.storage.lost_executors import repeat_if_lost
 
 if TYPE_CHECKING:
     from lakelog.api.topic import Topic
@@ -36,7 +37,7 @@ def ingest(topic: Topic, source: TableSettings, *, on_progress: ProgressCallback
         LakelogError: See `find_position` and `Topic.append`. Versions before the failing one stay in the log.
 
     Cost: `find_position`, one append for each series of appends (see `read_appends`), and one for each other version
-    (see `find_tombstones`).
+    (see `changes.RemovedKeys`).
     """
     done: list[TakenBatch] = []
     loader = _Loader(topic, source, done, on_progress)
@@ -97,11 +98,14 @@ class _Loader:
         return all(self._load(versions[group]) for group in groups)
 
     def _load_together(self, versions: Sequence[int]) -> bool:
-        with self._reader.open(versions, warned=self._warned, restore=self._restores.get(versions[0])) as records:
-            result = self._commit(records)
+        def load(is_repeat: bool) -> tuple[Plan, Appended | None]:
+            with self._reader.open(versions, warned=self._warned, restore=self._restores.get(versions[0])) as records:
+                return records.plan, self._commit(records)
+
+        # The planner keeps the removed keys in checkpoints, which the append cannot compute again.
+        plan, result = repeat_if_lost(self._topic.name, load)
         if result is None:
             return False
-        plan = records.plan
         last = plan.versions[-1]
         warnings = list(plan.warnings)
         for restore in self._restores.values():

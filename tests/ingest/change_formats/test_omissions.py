@@ -4,7 +4,7 @@ import json
 
 import pytest
 
-from lakelog.log.cdc import REPEATED_INSERTS
+from lakelog.checks.cdc import REPEATED_INSERTS
 from lakelog.model.changes import POSITION_ORDERING
 from tests.ingest.change_formats.test_messages import build_maxwell, build_ogg, decode
 

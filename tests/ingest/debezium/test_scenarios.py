@@ -113,7 +113,7 @@ def test_scenarios_equal_postgresql_under_their_own_ordering(lake, rule):
 @pytest.mark.parametrize("size", ["small", "large"])
 def test_tombstone_in_a_later_batch_ranks_with_its_delete(lake, rule, size, monkeypatch):
     if size == "large":
-        monkeypatch.setattr("lakelog.log.cdc.BROADCAST_MAX_ROWS", 0)
+        monkeypatch.setattr("lakelog.checks.cdc.BROADCAST_MAX_ROWS", 0)
     topic = create_topic(lake, rule)
     messages = [json.loads(line) for line in SCENARIOS["reinsert_noschema"]["lines"]]
     topic.append(build_records(lake.spark, [*messages[:6], build_change("c", 1, 5)]))

@@ -3,7 +3,7 @@
 import pytest
 
 from lakelog import InvalidRecords, InvalidRequest
-from lakelog.log.cdc import SPARED_KEYS
+from lakelog.checks.cdc import SPARED_KEYS
 from lakelog.model.text import command_line_hints
 from tests.ingest.debezium.streams import append, create_vans, postgresql, read_rows, van
 from tests.printed import run_printed

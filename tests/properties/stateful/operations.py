@@ -152,9 +152,8 @@ def sync_listed_keys(episode):
         [((row.key,), row.value, False) for row in rows] + [((key,), None, True) for key in keys[:2]],
         f"key STRUCT<id INT>, value STRUCT<{episode.ddl}>, tombstone BOOLEAN",
     )
-    narrow = functools.partial(restrict_to_listed_keys, broadcast=True)
     with _within_run(episode):
-        sync_rows(episode.topic._context, frame, RowMapping(), narrow=narrow)
+        sync_rows(episode.topic._context, frame, RowMapping(), narrow=restrict_to_listed_keys)
     _follow_sync(
         episode,
         [message for message in model.compare_dump(rows, episode.clock(), is_whole=False)[1] if message.key in keys],

@@ -10,7 +10,7 @@ from lakelog.model.mapping import RowMapping
 from lakelog.model.records import Types
 from lakelog.sources.append import append_from
 from lakelog.sources.configured import TableSource, parse_sources
-from lakelog.sources.table.changes import build_records, find_tombstones
+from lakelog.sources.table.changes import RemovedKeys, build_records
 from lakelog.storage.change_feed import Changes
 
 FEED = "TBLPROPERTIES (delta.enableChangeDataFeed = true)"
@@ -53,11 +53,11 @@ def test_tombstones_only_for_keys_that_left_the_table(spark):
     types = Types(spark.range(0).schema, removed.select("note").schema)
     mapping = RowMapping.of(select=["*", "CAST(id AS BIGINT) AS id"], where="region = 'eu'")
     changes = Changes(removed, added)
-    rows = build_records(changes, find_tombstones(changes, table, types, mapping)).collect()
+    rows = build_records(changes, RemovedKeys(changes, table, types, mapping).tombstones).collect()
     assert sorted(row.note for row in rows if row._tombstone) == ["deleted", "key changed", "left the filter"]
     assert [row.id for row in rows if not row._tombstone] == ["2", "30", "4", "7"]
     with pytest.raises(InvalidRequest, match="A mapping expression failed on a row"):
-        find_tombstones(Changes(frame("('x', 'eu', '')"), added), table, types, mapping)
+        _ = RemovedKeys(Changes(frame("('x', 'eu', '')"), added), table, types, mapping).tombstones
 
 
 @pytest.mark.long

@@ -12,7 +12,7 @@ from lakelog.api.binding.context import TopicContext
 from lakelog.api.operations.appending.checklist import CHECKS, describe_attempt
 from lakelog.api.operations.appending.parsing import parse_and_evolve
 from lakelog.checks.check import NO_MAPPING, Attempt, Checklist, Input, Rewrite
-from lakelog.checks.known_keys import read_rows_at
+from lakelog.checks.known_keys import CurrentRows
 from lakelog.errors import NOTHING_WRITTEN, Conflict, InvalidRecords, LakelogError
 from lakelog.ingest.inputs import fitting
 from lakelog.ingest.inputs.mapping import translate_mapping_errors
@@ -296,7 +296,7 @@ def _stage_if_resplit(
 
 def read_current_rows(context: TopicContext, wider: TopicLog, end: LogEnd) -> DataFrame:
     """Return each key's latest record at ``end``, in the types of ``wider``. Raises LOG_MOVED if the log is past it."""
-    return read_rows_at(context.log, wider, end)
+    return CurrentRows(context.log, wider, end).read_all()
 
 
 def create_append_gate(

@@ -14,7 +14,7 @@ from lakelog.checks import adopted_keys, erased_native, redelivery, revivals, so
 from lakelog.checks.check import AppendCheck, Attempt, Checklist, Input
 from lakelog.checks.erased_records import ErasureRule
 from lakelog.checks.key_updates import flag_unknown_keys
-from lakelog.checks.known_keys import read_rows_at
+from lakelog.checks.known_keys import CurrentRows
 from lakelog.checks.partial import NO_RULES, complete_records
 from lakelog.checks.skipped_rows import flag_skipped_rows
 from lakelog.checks.soft_deletes import fill_deletes
@@ -157,7 +157,7 @@ def _complete_records(attempt: Attempt, request: Request) -> Request:
         return complete_records(
             attempt.log,
             request,
-            read_rows_at(attempt.stored, attempt.log, attempt.end),
+            CurrentRows(attempt.stored, attempt.log, attempt.end),
             attempt.now,
             ignore_nulls=attempt.input.mapping.ignore_nulls,
             rules=NO_RULES if gate is None else gate.rules,
@@ -169,7 +169,7 @@ def carry_columns(context: TopicContext, log: TopicLog, request: Request, end: L
     if not select_columns(log, *CARRYING_SETTINGS):
         return request
     with tables.translate_errors(log.name), tables.translate_input_errors():
-        return complete_records(log, request, read_rows_at(context.log, log, end), now, ignore_nulls=False)
+        return complete_records(log, request, CurrentRows(context.log, log, end), now, ignore_nulls=False)
 
 
 # Fills in partial updates, and the columns that keep their values, from the current rows.
@@ -213,7 +213,7 @@ def _keep_later_loads(attempt: Attempt, request: Request) -> Request:
     if found is None:
         return request
     with tables.translate_errors(log.name), tables.translate_input_errors():
-        current = read_rows_at(attempt.stored, log, attempt.end)
+        current = CurrentRows(attempt.stored, log, attempt.end)
         return correction.take_place(log, request, found, current, attempt.end, attempt.now)
 
 
@@ -259,7 +259,7 @@ def _fill_deletes(attempt: Attempt, request: Request) -> Request:
         return fill_deletes(
             attempt.log,
             request,
-            lambda: read_rows_at(attempt.stored, attempt.log, attempt.end),
+            CurrentRows(attempt.stored, attempt.log, attempt.end),
             attempt.now,
             rules=NO_RULES if gate is None else gate.rules,
         )

@@ -8,6 +8,7 @@ from typing import TYPE_CHECKING
 
 from lakelog.api.binding.context import TopicContext
 from lakelog.api.operations.topics.configuration import require_publishable
+from lakelog.checks.cdc import resolve_changes
 from lakelog.checks.check import Rewrite
 from lakelog.checks.known_keys import find_unused_columns, read_known_keys
 from lakelog.errors import NOTHING_WRITTEN, InvalidConfig, InvalidRequest
@@ -24,7 +25,6 @@ from lakelog.ingest.sharing import MustSplit, find_renaming_file, find_widening_
 from lakelog.log import append
 from lakelog.log.append import AppendOptions, CapturedEnd, Gate
 from lakelog.log.append_conditions import require_same_settings
-from lakelog.log.cdc import resolve_changes
 from lakelog.maintenance import configure
 from lakelog.model.config import INFERRED
 from lakelog.model.input_settings import ALL_COLUMNS

@@ -16,6 +16,7 @@ from lakelog.api.operations.appending import append
 from lakelog.api.operations.appending.checklist import STATED_ROW_CHECKS, carry_columns
 from lakelog.api.operations.appending.parsing import parse_input
 from lakelog.checks import redelivery
+from lakelog.checks.known_keys import CurrentRows
 from lakelog.checks.sync import OUTCOMES, Difference, compare_dump
 from lakelog.errors import NOTHING_WRITTEN, InvalidRequest, Refused
 from lakelog.ingest.files.name_dates import read_dump_time, split_date
@@ -25,6 +26,7 @@ from lakelog.ingest.inputs.opening import FileOptions, detect_format, list_paths
 from lakelog.ingest.options import Default
 from lakelog.ingest.request import Request
 from lakelog.latest.erasure import erased_keys
+from lakelog.latest.lookup import collect_keys
 from lakelog.log.append import AppendOptions
 from lakelog.log.ledger import SourceToken
 from lakelog.log.loads import Appends
@@ -49,7 +51,7 @@ if TYPE_CHECKING:
     from pyspark.sql import DataFrame
 
 # Returns the part of a dump, and of the topic's current rows, that a sync is to compare.
-Narrow = Callable[[Request, "DataFrame"], tuple[Request, "DataFrame"]]
+Narrow = Callable[[Request, CurrentRows], tuple[Request, "DataFrame"]]
 # Returns the reason to suspect that an input is incomplete, if any.
 DescribeRisk = Callable[[TopicLog, Difference], "str | None"]
 MAX_DELETE_RATIO = "sync.max.delete.ratio"
@@ -148,7 +150,7 @@ def _drop_repeated_rows(log: TopicLog, late: Request, end: LogEnd) -> Request:
         stored = stored.withColumn(
             "value", widen_column(stored["value"], stored.schema["value"].dataType, log.types.value)
         )
-        if late.rows.select(identity).join(stored.select(identity), "identity", "left_anti").isEmpty():
+        if late.rows.select(identity).join(stored.select(identity).hint("merge"), "identity", "left_anti").isEmpty():
             return replace(late, rows=late.rows.limit(0), is_whole_dump=False)
     return late
 
@@ -224,11 +226,10 @@ def sync_rows(
     return None, comparer.difference
 
 
-def restrict_to_listed_keys(dump: Request, current: DataFrame, *, broadcast: bool) -> tuple[Request, DataFrame]:
+def restrict_to_listed_keys(dump: Request, current: CurrentRows) -> tuple[Request, DataFrame]:
     """Compare only the keys that the input has, so that the others are not deleted."""
     rows = frames.checkpoint_lazily(dump.rows)
-    keys = rows.select("key").hint("broadcast") if broadcast else rows.select("key")
-    return replace(dump, rows=rows), frames.checkpoint_lazily(current.join(keys, "key", "left_semi"))
+    return replace(dump, rows=rows), frames.checkpoint_lazily(current.look_up(collect_keys(current.log, rows)))
 
 
 class _NoDifferences(Exception):  # control flow, not an error
@@ -257,9 +258,8 @@ class _DumpComparer:
     def __call__(self, log: TopicLog, dump: Request, end: LogEnd, now: int) -> Request:
         with tables.translate_errors(log.name), tables.translate_input_errors():
             dump = carry_columns(self.context, log, dump, end, now)
-            current = append.read_current_rows(self.context, log, end)
-            if self.narrow is not None:
-                dump, current = self.narrow(dump, current)
+            stored = CurrentRows(self.context.log, log, end)
+            dump, current = (dump, stored.read_all()) if self.narrow is None else self.narrow(dump, stored)
             is_erased = erased_keys.select_is_erased(log, end, self.context.properties)
             self.difference = compare_dump(
                 log, dump, current, now, is_erased, is_whole=self.narrow is None, dump_time=self.dump_time

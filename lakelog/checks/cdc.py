@@ -8,11 +8,11 @@ from __future__ import annotations
 from dataclasses import replace
 from typing import TYPE_CHECKING, NamedTuple
 
+from lakelog.checks.cdc_history import Reach, look_up_history, read_history
 from lakelog.errors import NOTHING_WRITTEN, InvalidConfig
 from lakelog.ingest.request import Request
-from lakelog.ingest.staging.spark import assign_partition
-from lakelog.log import bronze
-from lakelog.log.origins import ORIGIN_SQL, build_remembered_sql, combines_tables, follow_origins, read_header_sql
+from lakelog.latest.lookup import collect_keys
+from lakelog.log.origins import combines_tables, follow_origins, read_header_sql
 from lakelog.log.unloaded_keys import find_unreadable_keys, read_unloaded
 from lakelog.metadata.tail import read_log_end
 from lakelog.model.changes import (
@@ -87,9 +87,9 @@ def resolve_changes(log: TopicLog, request: Request) -> Request:
         InvalidConfig: The topic is ordered by log position, but expects another header encoding.
         InvalidRequest: See `follow_origins`.
 
-    Cost: That of `follow_origins` for ordinary changes. The keys and headers of the log and the latest table are
-    scanned for a batch with snapshot rows, unpaired tombstones, `REKEYED` or `INSERTED` changes, and for a TRUNCATE or
-    a change that precedes one.
+    Cost: That of `follow_origins` for ordinary changes. The keys of snapshot rows, unpaired tombstones, and `REKEYED`
+    or `INSERTED` changes are looked up. The keys and headers of the whole log and latest table are scanned for the end
+    of a snapshot, and for a TRUNCATE or a change that precedes one.
     """
     rule = log.rule
     events = request.events
@@ -130,7 +130,8 @@ def resolve_changes(log: TopicLog, request: Request) -> Request:
             rows = _break_ties(log, rows, summary.records)
         by_timestamp = rule.strategy == "timestamp" and request.mirrored is None
         if (by_position and events & {SNAPSHOT, TOMBSTONE, UNPOSITIONED}) or (by_timestamp and TOMBSTONE in events):
-            rows = _inherit_versions(log, frames.checkpoint_lazily(rows), summary.records)
+            reach = Reach.FROM_HIGHEST if TOMBSTONE in events else Reach.HIGHEST_POSITION
+            rows = _inherit_versions(log, frames.checkpoint_lazily(rows), summary.records, reach)
         if UNPOSITIONED_TRUNCATE in events:
             rows = _truncate_by_arrival(log, frames.checkpoint_lazily(rows), scope)
         if TRUNCATING in events:
@@ -176,36 +177,6 @@ def _clear_delete_versions(log: TopicLog, rows: DataFrame) -> DataFrame:
     return rows.withColumn("value", cleared)
 
 
-def _read_history(log: TopicLog, rows: DataFrame) -> DataFrame:
-    """Combine the topic's records with the valid ones of the batch, ordered by the column ``arrival``.
-
-    The latest table is included because retention may have removed a live row from the log. ``event`` and
-    ``row_order`` are NULL for stored records.
-    """
-    columns = ("partition", "key", "tombstone", "timestamp", "headers")
-    stored = (*columns, "struct(false AS new, '' AS src, 0L AS block, offset AS row_order) AS arrival")
-    latest = tables.read(log.spark, log.silver).filter("bucket >= 0")
-    batch = (
-        rows.filter("problem IS NULL")
-        .withColumn("partition", F.coalesce("partition", assign_partition(log, F.col("key"))))
-        .selectExpr(*columns, "struct(true AS new, src, block, row_order) AS arrival", "event", "unranked", "row_order")
-    )
-    remembered = f"{build_remembered_sql(log, latest)} AS position"
-    derived = {
-        "position": f"coalesce({read_header_sql(POSITION_HEADER)}, position)",
-        "read_at": read_header_sql(SNAPSHOT_HEADER),
-        "truncated_at": read_header_sql(TRUNCATE_HEADER),
-        "logged_at": read_header_sql(LOGGED_HEADER),
-        "seen_at": f"coalesce({read_header_sql(SEEN_HEADER)}, unix_millis(timestamp))",
-        "origin": ORIGIN_SQL,
-    }
-    return (
-        batch.unionByName(bronze.read_records(log).selectExpr(*stored), allowMissingColumns=True)
-        .unionByName(latest.selectExpr(*stored, remembered), allowMissingColumns=True)
-        .withColumns({name: F.expr(sql) for name, sql in derived.items()})
-    )
-
-
 def _join_in_order(rows: DataFrame, found: DataFrame, records: int) -> DataFrame:
     """Left-join a batch of ``records`` rows by ``row_order``. Keep its order, because later steps number it again."""
     if records <= BROADCAST_MAX_ROWS:
@@ -214,7 +185,7 @@ def _join_in_order(rows: DataFrame, found: DataFrame, records: int) -> DataFrame
     return row_order.restore_partitions(rows.join(found, "row_order", "left"), "row_order", partitions)
 
 
-def _inherit_versions(log: TopicLog, rows: DataFrame, records: int) -> DataFrame:
+def _inherit_versions(log: TopicLog, rows: DataFrame, records: int, reach: Reach) -> DataFrame:
     """Give unpaired tombstones, snapshot rows and changes without a position their key's greatest earlier version.
 
     Ties go to the later offset, so such a record beats everything before it and loses to every later change. A snapshot
@@ -226,8 +197,7 @@ def _inherit_versions(log: TopicLog, rows: DataFrame, records: int) -> DataFrame
     version = f"if({inherits}, NULL, {'position' if by_position else 'timestamp'})"
     window = "PARTITION BY partition, key ORDER BY arrival"
     inherited = (
-        _read_history(log, rows)
-        .join(rows.filter(inherits).select("key"), "key", "left_semi")
+        look_up_history(log, rows, rows.filter(inherits), reach)
         .selectExpr(
             "row_order",
             "event",
@@ -260,8 +230,7 @@ def _break_ties(log: TopicLog, rows: DataFrame, records: int) -> DataFrame:
     """
     last = "max(coalesce(logged_at, position)) OVER (PARTITION BY partition, key, position) AS last_logged"
     overtaken = (
-        _read_history(log, rows)
-        .join(rows.filter(f"{read_header_sql(LOGGED_HEADER)} IS NOT NULL").select("key"), "key", "left_semi")
+        look_up_history(log, rows, rows.filter(f"{read_header_sql(LOGGED_HEADER)} IS NOT NULL"), Reach.ALL)
         .selectExpr("row_order", "position", "logged_at", last)
         .filter("row_order IS NOT NULL AND logged_at < last_logged")
         .selectExpr("row_order", "position - 1 AS lowered")
@@ -288,12 +257,11 @@ def _describe_unordered_changes(rows: DataFrame) -> tuple[Hazard, ...]:
     )
 
 
-def _read_key_histories(log: TopicLog, rows: DataFrame, keys: DataFrame) -> DataFrame:
+def _read_key_histories(log: TopicLog, rows: DataFrame, keys: DataFrame, reach: Reach) -> DataFrame:
     """Return the history of some keys. ``top`` is the record that ranked highest before each one, by position."""
     record = "struct(coalesce(position, 0L) AS position, arrival, seen_at, tombstone)"
     earlier = "PARTITION BY partition, key ORDER BY arrival ROWS BETWEEN UNBOUNDED PRECEDING AND 1 PRECEDING"
-    history = _read_history(log, rows).join(keys.select("key"), "key", "left_semi")
-    return history.withColumn("top", F.expr(f"max({record}) OVER ({earlier})"))
+    return look_up_history(log, rows, keys, reach).withColumn("top", F.expr(f"max({record}) OVER ({earlier})"))
 
 
 def _find_lost_change(log: TopicLog, rows: DataFrame) -> int | None:
@@ -303,7 +271,7 @@ def _find_lost_change(log: TopicLog, rows: DataFrame) -> int | None:
     """
     is_first = "row_number() OVER (PARTITION BY partition, key, position ORDER BY arrival) = 1"
     lost = (
-        _read_key_histories(log, rows, rows)
+        _read_key_histories(log, rows, rows, Reach.ALL)
         .withColumn("is_first", F.expr(is_first))
         .filter("NOT unranked AND is_first AND position < top.position AND seen_at > top.seen_at")
     )
@@ -316,8 +284,9 @@ def _find_repeated_inserts(log: TopicLog, rows: DataFrame) -> dict[str, int]:
     inserts = rows.filter("is_insert AND problem IS NULL AND NOT tombstone")
     # A redelivered insert is not later. One that a bootstrap has already read is not later in time.
     is_later = "if(top.position > 0 AND position IS NOT NULL, position > top.position, seen_at > top.seen_at)"
+    reach = Reach.FROM_HIGHEST if log.rule.header == POSITION_HEADER else Reach.ALL
     repeated = (
-        _read_key_histories(log, rows, inserts)
+        _read_key_histories(log, rows, inserts, reach)
         .withColumn("follows_delete", F.expr("lag(tombstone) OVER (PARTITION BY partition, key ORDER BY arrival)"))
         .filter(f"NOT top.tombstone AND NOT follows_delete AND {is_later}")
     )
@@ -351,7 +320,7 @@ def _end_snapshots(
         return _EndedSnapshots(rows)
     # A transaction that was open during the snapshot can have a lower position, but it is read after the snapshot.
     missing = frames.checkpoint_lazily(
-        _summarize_keys(_read_history(log, rows), scope)
+        _summarize_keys(read_history(log, rows), scope)
         .join(F.broadcast(ends.select("scope", "marker.*")), "scope")
         .filter("NOT deleted AND rank < cutoff AND NOT coalesce(read_at >= cutoff OR seen_at > cutoff_time, false)")
     )
@@ -405,7 +374,7 @@ def _apply_truncates(log: TopicLog, rows: DataFrame, scope: str, *, has_truncate
     A TRUNCATE is in only one Kafka partition, so earlier changes can arrive after it and later ones before it. Log
     positions therefore decide, and the tombstones record the position of the TRUNCATE for later batches.
     """
-    history = _read_history(log, rows)
+    history = read_history(log, rows)
     summaries = (
         history.filter("tombstone OR event IS NOT NULL")
         .groupBy(F.expr(scope).alias("scope"))
@@ -439,7 +408,7 @@ def _apply_truncates(log: TopicLog, rows: DataFrame, scope: str, *, has_truncate
             build_header_sql(SEEN_HEADER, f"bigint({summary['seen_at'] or 'NULL'})"),
         ]
         known = {"cutoff_origin": summary["origin"], "restarts": summary["restarts"]}
-        victims = victims.crossJoin(last_source).withColumns(
+        victims = victims.crossJoin(F.broadcast(last_source)).withColumns(
             {name: F.lit(text).cast("string") for name, text in known.items()}
         )
         rows = _add_tombstones(log, rows, victims, headers, summary["micros"] or "NULL")
@@ -448,7 +417,7 @@ def _apply_truncates(log: TopicLog, rows: DataFrame, scope: str, *, has_truncate
 
 def _truncate_by_arrival(log: TopicLog, rows: DataFrame, scope: str) -> DataFrame:
     """Add a tombstone for each live key whose last record arrived before a TRUNCATE that has no position."""
-    history = _read_history(log, rows)
+    history = read_history(log, rows)
     cutoffs = (
         history.filter(f"event = '{TRUNCATE}' AND truncated_at IS NULL")
         .groupBy(F.expr(scope).alias("scope"))
@@ -468,7 +437,7 @@ def _truncate_by_arrival(log: TopicLog, rows: DataFrame, scope: str) -> DataFram
         .withColumn("scope", F.expr(scope))
         .join(F.broadcast(cutoffs), "scope")
         .filter("NOT tombstone AND arrival < cutoff")
-        .crossJoin(rows.selectExpr("max(src) AS src"))
+        .crossJoin(F.broadcast(rows.selectExpr("max(src) AS src")))
     )
     return _add_tombstones(log, rows, victims, [build_header_sql(POSITION_HEADER, "position")], "NULL")
 
@@ -503,7 +472,7 @@ def _add_tombstones(log: TopicLog, rows: DataFrame, keys: DataFrame, headers: li
 def _find_absent_key(log: TopicLog, taken: DataFrame) -> DataFrame:
     """Return a key with no row, whose tombstone can record a TRUNCATE that has nothing to delete yet."""
     candidates = log.spark.range(-128, 1, numPartitions=1).selectExpr(f"{_build_key_sql(log.types.key)} AS key")
-    absent = candidates.join(taken, "key", "left_anti").limit(1)
+    absent = candidates.join(collect_keys(log, candidates).match(taken), "key", "left_anti").limit(1)
     return absent.selectExpr(
         "CAST(NULL AS INT) AS partition", "key", "timestamp_millis(NULL) AS timestamp", "0L AS position"
     )
