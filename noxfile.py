@@ -67,6 +67,14 @@ def autocdc(session: nox.Session) -> None:
 
 
 @nox.session(default=False)
+def weeks(session: nox.Session) -> None:
+    """Run the benchmark of whole runs over weeks on Spark 4.2. Arguments go to `python -m benchmarks weeks`."""
+    spark, delta = AUTOCDC_VERSIONS
+    session.install(f"pyspark=={spark}", f"delta-spark=={delta}", "psutil", "pytest", "-e", ".[cluster,native]")
+    session.run("python", "-m", "benchmarks", "weeks", *session.posargs)
+
+
+@nox.session(default=False)
 def history(session: nox.Session) -> None:
     """Run the benchmark against AUTO CDC's type 2 on Spark 4.3. Arguments go to `python -m benchmarks history`."""
     spark, delta = HISTORY_VERSIONS

@@ -26,6 +26,7 @@ from benchmarks import (
     shortcuts,
     transform,
     warm,
+    weeks,
     wide,
     year,
 )
@@ -43,6 +44,7 @@ def main() -> None:
             "scheduled",
             "remote",
             "warm",
+            "weeks",
             "autocdc",
             "history",
             "shortcuts",
@@ -71,7 +73,7 @@ def main() -> None:
     runs = parser.add_argument_group("scheduled")
     runs.add_argument("--rows", type=int, default=1_000_000, help="keys of the large topic (default 1000000)")
     runs.add_argument("--cases", default=",".join([*scheduled.CASES, "s3"]), help="default %(default)s")
-    parser.add_argument_group("year").add_argument("--days", type=int, default=365, help="the age (default 365)")
+    parser.add_argument_group("year").add_argument("--days", type=int, help="the age (default 365)")
     parser.add_argument_group("replicate").add_argument(
         "--parts", default="first", help="of first, slot and net (default %(default)s)"
     )
@@ -98,6 +100,17 @@ def main() -> None:
         default=autocdc_sides.CACHED_CLASSES,
         help="generated classes that Spark keeps (default %(default)s; Spark's own is 100)",
     )
+    life = parser.add_argument_group(
+        "weeks (not part of all; needs Spark 4.2; also takes --sides, and --days, by default 14)",
+        f"Its sides are {', '.join(weeks.SIDES)}. 60 days pass the compaction lag.",
+    )
+    life.add_argument("--table-keys", type=int, default=weeks.Workload().keys, help="default %(default)s")
+    life.add_argument("--run-changes", type=int, default=weeks.Workload().changes, help="default %(default)s")
+    life.add_argument("--runs-a-day", type=int, default=1, help="default %(default)s")
+    life.add_argument("--scattered", type=float, default=0, help="the share of the updates that go to any key")
+    life.add_argument("--uuid-keys", action="store_true", help="random texts in place of rising integers")
+    life.add_argument("--no-deletion-vectors", action="store_true", help="in the table that readers query")
+    life.add_argument("--each-run", action="store_true", help="also print the costs of each run")
     periods = parser.add_argument_group(
         "history (not part of all; needs Spark 4.3; also takes --rows, --changes, --deletion-vectors and --sides)",
         f"Its sides are {', '.join(autocdc_history.SIDES)}.",
@@ -144,7 +157,7 @@ def main() -> None:
     if options.what in ("year", "all"):
         # It starts and stops a session of its own.
         with ProcessPoolExecutor(1, multiprocessing.get_context("spawn")) as pool:
-            pool.submit(year.main, options.days, options.repeats or 1).result()
+            pool.submit(year.main, options.days or 365, options.repeats or 1).result()
     if options.what in ("replicate", "all"):
         with ProcessPoolExecutor(1, multiprocessing.get_context("spawn")) as pool:
             pool.submit(replicate.main, options.rows, options.repeats or 3, options.parts.split(",")).result()
@@ -169,6 +182,19 @@ def main() -> None:
         with ProcessPoolExecutor(1, multiprocessing.get_context("spawn")) as pool:
             sides = options.sides.split(",") if options.sides else list(autocdc.SIDES)
             pool.submit(autocdc.main, case, sides, options.repeats or 5, has_vectors=options.deletion_vectors).result()
+    if options.what == "weeks":
+        workload = weeks.Workload(
+            keys=options.table_keys,
+            changes=options.run_changes,
+            days=options.days or weeks.Workload().days,
+            runs_a_day=options.runs_a_day,
+            scattered=options.scattered,
+            has_uuid_keys=options.uuid_keys,
+        )
+        sides = options.sides.split(",") if options.sides else list(weeks.SIDES)
+        has_vectors = not options.no_deletion_vectors
+        with ProcessPoolExecutor(1, multiprocessing.get_context("spawn")) as pool:
+            pool.submit(weeks.main, workload, sides, has_vectors=has_vectors, is_verbose=options.each_run).result()
     if options.what == "history":
         plan = autocdc_history.Plan(
             keys=options.rows,

@@ -13,6 +13,7 @@ from pyspark.sql import DataFrame, functions
 
 from benchmarks.script import start_stock_session
 from lakelog import Lake, Topic
+from lakelog.api.base_lake import system_clock
 from lakelog.storage.catalog import DELETION_VECTORS
 from lakelog.storage.operation_conf import SHUFFLE_PARTITIONS, SNAPSHOT_PARTITIONS
 from lakelog.storage.versions import parse_series
@@ -73,6 +74,8 @@ def keep_newest(changes):
 class Side(ABC):
     """A way to keep the current rows in ``table``, which has deletion vectors if ``has_vectors`` is true."""
 
+    columns = COLUMNS
+
     def __init__(self, spark, schema: str, *, has_vectors: bool = False) -> None:
         self.spark = spark
         self.schema = schema
@@ -91,7 +94,7 @@ class Side(ABC):
 
     def read(self):
         """Return the current rows."""
-        return self.spark.table(self.table).select(*COLUMNS)
+        return self.spark.table(self.table).select(*self.columns)
 
 
 class AutoCdc(Side):
@@ -119,7 +122,7 @@ class AutoCdc(Side):
         processor = self._classes.Scd1BatchProcessor(self._build_arguments("Type1"), self._get_sequence_type(changes))
         empty = DataFrame(processor.extendMicrobatchRowsWithCdcMetadata(changes._jdf), self.spark).limit(0)
         (metadata,) = set(empty.columns) - set(changes.columns)
-        identifiers = self._create_tables(empty.select("id", metadata), empty.select(*COLUMNS, metadata))
+        identifiers = self._create_tables(empty.select("id", metadata), empty.select(*self.columns, metadata))
         return self._classes.Scd1ForeachBatchHandler(processor, *identifiers)
 
     @property
@@ -172,21 +175,24 @@ class AutoCdcWithFeed(AutoCdc):
 class Lakelog(Side):
     """A topic from ``init``, read through its published table, or through its view if it has none."""
 
+    clock = staticmethod(system_clock)
+
     def __init__(
         self, spark, schema: str, settings: Mapping[str, object] | None = None, *, has_vectors: bool = False
     ) -> None:
         super().__init__(spark, schema, has_vectors=has_vectors)
         self._options: dict[str, object] = {"settings": settings}
         self._config = None
+        self.last_run = None
 
     @property
     def topic(self) -> Topic:
         """The lake's only topic."""
-        return Lake(self.spark, self.schema).topic("orders")
+        return Lake(self.spark, self.schema, clock=self.clock).topic("orders")
 
     def apply(self, file: Path) -> None:
         """Run the topic, which finds the file itself."""
-        lake = Lake(self.spark, self.schema)
+        lake = Lake(self.spark, self.schema, clock=self.clock)
         if self._config is None:
             self._config = lake.init(
                 "orders",
@@ -197,9 +203,9 @@ class Lakelog(Side):
                 deletion_vectors=self.has_vectors,
                 **self._options,
             )
-        (run,) = lake.run(self._config)
-        if run.published:
-            self.table = run.published["table"]
+        (self.last_run,) = lake.run(self._config)
+        if self.last_run.published:
+            self.table = self.last_run.published["table"]
 
 
 class Script(Side):
