@@ -184,14 +184,14 @@ def _join_stored_rows(log: TopicLog, ranked: RankedRange, at: int) -> DataFrame:
     old = read_stored(log, at, ranked.build_scan_filter())
     keys = ranked.rows.filter(ranked.is_winner()).select("partition", "key", F.col("offset").alias("new_offset"))
     # Compute the rank and file ID after the join, so that only matching rows pay for them.
-    matches = old.join(ranked.broadcast_if_small(keys, "key"), ["partition", "key"]).select(
+    matches = old.join(ranked.hint_join(keys, "key"), ["partition", "key"]).select(
         F.col("partition").alias("m_partition"), "new_offset", *list_old_columns(log)
     )
     winner = F.col("best.offset") if log.rule.versioned else F.col("best")
     same_key = (F.col("partition") == F.col("m_partition")) & (winner == F.col("new_offset"))
     # A version column can be a string of any length. Estimate the stored versions' size from the incoming values.
     wide_columns = ["value"] if log.rule.strategy == "column" else []
-    return ranked.rows.join(ranked.broadcast_if_small(matches, *wide_columns), same_key, "left").drop(
+    return ranked.rows.join(ranked.hint_join(matches, *wide_columns), same_key, "left").drop(
         "m_partition", "new_offset"
     )
 

@@ -20,7 +20,7 @@ from lakelog.model.limits import BROADCAST_MAX_BYTES, BROADCAST_MAX_ROWS, SHORT_
 from lakelog.model.records import Types, build_size_sql, sum_header_bytes
 from lakelog.model.spark_functions import F
 from lakelog.model.topic_log import TopicLog
-from lakelog.storage import frames
+from lakelog.storage import frames, joins
 from lakelog.storage.statement import plan_once, small_statement
 
 if TYPE_CHECKING:
@@ -50,14 +50,14 @@ class RankedRange:
         """Build the condition that a row wins its key within the range."""
         return F.col("key").isNotNull() & (F.col("rank") == F.col("best"))
 
-    def broadcast_if_small(self, frame: DataFrame, *wide_columns: str) -> DataFrame:
-        """Add a broadcast hint to a DataFrame if it is small enough for the driver's memory.
+    def hint_join(self, frame: DataFrame, *wide_columns: str) -> DataFrame:
+        """Make a join broadcast a DataFrame if it is small enough for the driver's memory, and otherwise shuffle.
 
         Args:
             frame: Has at most one row per winner.
             wide_columns: Which of ``key`` and ``value`` it includes. Its other columns are assumed to be small.
         """
-        return F.broadcast(frame) if self.can_broadcast(*wide_columns) else frame
+        return joins.hint_batch(frame, can_broadcast=self.can_broadcast(*wide_columns))
 
     def can_broadcast(self, *wide_columns: str) -> bool:
         """Return whether the winners, with ``key``, ``value`` or both, are small enough for the driver's memory."""
@@ -132,7 +132,7 @@ def rank_range(log: TopicLog, start: Mapping[int, int], ends: Mapping[int, int],
         .agg(F.max("offset").alias("offset"))
         .select("partition", "offset")
     )
-    last = F.broadcast(last) if size <= BROADCAST_MAX_ROWS else last
+    last = joins.hint_batch(last, can_broadcast=size <= BROADCAST_MAX_ROWS)
     winners = records.join(last, ["partition", "offset"], "left_semi")
     ranked = winners.select("*", F.col("offset").alias("rank"), F.col("offset").alias("best"))
     return RankedRange(log.types, frames.checkpoint_lazily(ranked, ordered=False), size, records)

@@ -19,7 +19,7 @@ from lakelog.metadata.progress import COUNTS
 from lakelog.model.limits import BROADCAST_MAX_ROWS, SINGLE_TASK_MAX_RECORDS
 from lakelog.model.spark_functions import F
 from lakelog.model.topic_log import TopicLog
-from lakelog.storage import frames, tables
+from lakelog.storage import frames, joins, tables
 from lakelog.storage.reader import open_table
 from lakelog.storage.statement import override_conf, plan_once
 
@@ -158,7 +158,7 @@ def _aggregate_by_hash(log: TopicLog, rows: DataFrame) -> DataFrame:
 def _rank_repeated_keys(log: TopicLog, rows: DataFrame, by_hash: DataFrame, repeated: int, size: int) -> RankedRange:
     """Rank the records of repeated keys, without their values."""
     keys = by_hash.filter(REPEATED_KEY).select("partition", "hash")
-    keys = F.broadcast(keys) if repeated <= BROADCAST_MAX_ROWS else keys
+    keys = joins.hint_batch(keys, can_broadcast=repeated <= BROADCAST_MAX_ROWS)
     invalid = ["invalid"] if "invalid" in rows.columns else []
     narrow = rows.select("partition", "offset", "key", "tombstone", "version", "bucket", *invalid, _hash_key(log))
     narrow = narrow.join(keys, ["partition", "hash"], "left_semi").drop("hash")
@@ -180,6 +180,5 @@ def _select_winners(
         )
         return rows.join(F.broadcast(winning), join_keys, "left_semi")
     losing = ranking.rows.filter(~ranking.is_winner()).select(*join_keys)
-    return rows.filter("key IS NOT NULL").join(
-        F.broadcast(losing) if loser_count <= BROADCAST_MAX_ROWS else losing, join_keys, "left_anti"
-    )
+    losing = joins.hint_batch(losing, can_broadcast=loser_count <= BROADCAST_MAX_ROWS)
+    return rows.filter("key IS NOT NULL").join(losing, join_keys, "left_anti")

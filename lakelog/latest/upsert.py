@@ -35,7 +35,7 @@ from lakelog.model.records import as_datetime, round_offset_down
 from lakelog.model.retry import raise_if_locked
 from lakelog.model.spark_functions import F
 from lakelog.model.topic_log import TopicLog
-from lakelog.storage import replace_on, tables
+from lakelog.storage import joins, replace_on, tables
 from lakelog.storage.errors import get_condition
 from lakelog.storage.markers import build_assertion_sql, build_raise_sql, has_error_marker, raise_marker
 from lakelog.storage.reader import TableReader, open_table
@@ -245,7 +245,7 @@ class Upsert:
             is_short = sum(map(len, replaced.values())) <= MAX_PREDICATE_OFFSETS
             if plans.choose(log, Plan.REPLACE_OFFSETS, if_cheaper=is_short):
                 return self.commit_by_offsets(replaced)
-        if self._can_replace_by_keys() and plans.choose(log, Plan.REPLACE_KEYS):
+        if self._can_replace_by_keys() and plans.choose(log, Plan.REPLACE_KEYS, if_cheaper=self._is_join_cheaper):
             return self.commit_by_keys()
         if plans.choose(log, Plan.OVERWRITE_RANGE, if_cheaper=self._is_dense):
             return self.commit_by_overwrite(self._count_files(self._rows_in_range), compared.build_key_filter())
@@ -303,13 +303,16 @@ class Upsert:
         return self.reader.properties.get(name, "").lower() == "true"
 
     def _can_replace_by_keys(self) -> bool:
-        """Return whether `commit_by_keys` is available, and needs neither a shuffle nor a rewrite of stored rows."""
+        """Return whether `commit_by_keys` is available, and needs no rewrite of stored rows."""
         return (
             self.ranked is not None
-            and self.ranked.can_broadcast("key")
             and self._is_enabled("delta.enableDeletionVectors")
             and replace_on.is_supported(self.log.spark)
         )
+
+    def _is_join_cheaper(self) -> bool:
+        """Return whether finding the replaced rows by their keys costs less than overwriting their key range."""
+        return (self.ranked is not None and self.ranked.can_broadcast("key")) or not self._is_dense()
 
     @cached_property
     def _rows_in_range(self) -> int:
@@ -375,13 +378,15 @@ class Upsert:
             return self._replace(rows, self._count_files(0), where)
 
     def commit_by_keys(self) -> int:
-        """Commit like `commit_by_offsets`, but find the replaced rows by joining the table with the broadcast keys.
+        """Commit like `commit_by_offsets`, but find the replaced rows by joining the table with the changed keys.
 
         Delta does not promise to evaluate the new rows, and so their guard, inside its transaction. The condition
         therefore checks the stored control rows again, in the scan that replaces them.
         """
         LOGGER.debug("%s: committing by replacing the changed keys", self.log.name)
         log = self.log
+        ranked = self.ranked
+        assert ranked is not None
         digests = ", ".join(f"'{self.before.marks[index].digest}'" for index in range(log.partitions))
         is_unchanged = f"t.bucket > {CONTROL_BUCKET} OR {ROW_DIGEST_SQL} = get(array({digests}), t.partition)"
         guard = build_assertion_sql(is_unchanged, PROGRESS_MOVED, "t.offset")
@@ -389,9 +394,9 @@ class Upsert:
         in_range = f"t.{self._bucket_filter} AND {self.compared.build_key_filter('t.')}"
         changes = silver.to_stored_rows(log, self.compared.changes, self.now)
         rows = self._sort_and_add_progress(changes, self._count_files(0))
-        with plan_once(log.spark), scan_short_rows(log.spark, self.ranked is not None and self.ranked.has_short_keys):
+        with plan_once(log.spark, ranked.can_broadcast("key")), scan_short_rows(log.spark, ranked.has_short_keys):
             return replace_on.replace_matches(
-                F.broadcast(rows),
+                ranked.hint_join(rows, "key"),
                 log.silver,
                 on=f"t.partition = s.partition AND t.key <=> s.key AND {in_range} AND {guard}",
                 user_metadata=self.after.to_commit_metadata(),
@@ -404,12 +409,13 @@ class Upsert:
         match = F.col("old_offset").alias("match_offset"), F.lit(None).cast("string").alias("match_digest")
         control = silver.build_progress_frame(self.log, self.after, self.now, replaces=self.before)
         source = silver.to_stored_rows(self.log, self.compared.changes, self.now, *match).unionAll(control)
+        progress = [mark.offset for mark in self.before.marks.values()]
+        target_filter, conf = _build_target_filter(self.log, self.compared, progress)
         return tables.merge(
-            source if self.ranked is None else self.ranked.broadcast_if_small(source, "key", "value"),
+            joins.hint_shuffle(source) if self.ranked is None else self.ranked.hint_join(source, "key", "value"),
             self.log.silver,
             on=(
-                f"t.{self._bucket_filter} AND t.bucket = s.bucket"
-                f"{_build_target_filter(self.log, self.compared, [mark.offset for mark in self.before.marks.values()])}"
+                f"t.{self._bucket_filter} AND t.bucket = s.bucket{target_filter}"
                 " AND t.partition = s.partition AND t.offset = s.match_offset"
                 f" AND (s.match_digest IS NULL OR s.match_digest = {ROW_DIGEST_SQL})"
             ),
@@ -418,7 +424,7 @@ class Upsert:
             scatter=self.log.config.number("silver.buckets") > 1,
             adaptive=True,
             user_metadata=self.after.to_commit_metadata(),
-            conf=PRINTING_CONF,
+            conf=conf,
         )
 
     def commit_by_overwrite(self, files: int, key_filter: str = "TRUE") -> int:
@@ -436,7 +442,7 @@ class Upsert:
             replaced = compared.changes.filter("old_offset IS NOT NULL").select(
                 "bucket", "partition", F.col("old_offset").alias("offset")
             )
-            surviving = surviving.join(self.ranked.broadcast_if_small(replaced), list(join_keys), "left_anti")
+            surviving = surviving.join(self.ranked.hint_join(replaced), list(join_keys), "left_anti")
         rows = surviving.select(*names).unionAll(silver.to_stored_rows(log, compared.changes, self.now))
         return self._replace(rows, files, f"{self._bucket_filter} AND {key_filter}")
 
@@ -476,15 +482,19 @@ def guard_control_rows(control: DataFrame, current: DataFrame, expected: str) ->
     return rows.select(*control.columns)
 
 
-def _build_target_filter(log: TopicLog, compared: ChangeSet, progress: list[int]) -> str:
+def _build_target_filter(log: TopicLog, compared: ChangeSet, progress: list[int]) -> tuple[str, Mapping[str, str]]:
     """Build a target-only predicate that matches every replaced row, so that the scan can drop most others.
 
     With deletion vectors, MERGE shuffles the entire target in an outer join to find new keys. A bitmap of the replaced
     offsets leaves little to shuffle. Without deletion vectors, every row of an affected file is rewritten anyway.
+
+    Returns:
+        The predicate, and the session settings for its MERGE.
     """
     has_vectors = log.config.flag("deletion.vectors")
     if compared.replaced is not None and plans.choose(log, Plan.MERGE_FILTERED, if_cheaper=has_vectors):
-        return f" AND {build_bitmap_filter('t.offset', set(progress).union(*compared.replaced.values()))}"
+        offsets = set(progress).union(*compared.replaced.values())
+        return f" AND {build_bitmap_filter('t.offset', offsets)}", PRINTING_CONF
     plans.record(Plan.MERGE)
     floor = round_offset_down(min([*([compared.least] if compared.least is not None else []), *progress]))
-    return f" AND t.offset >= {floor}" if floor else ""
+    return f" AND t.offset >= {floor}" if floor else "", joins.HINTED_BROADCASTS_CONF if has_vectors else {}

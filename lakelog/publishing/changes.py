@@ -16,7 +16,7 @@ from lakelog.model.spark_functions import F
 from lakelog.model.topic_log import TopicLog
 from lakelog.model.widening import build_struct
 from lakelog.publishing import columns
-from lakelog.storage import frames
+from lakelog.storage import frames, joins
 
 if TYPE_CHECKING:
     from pyspark.sql import DataFrame
@@ -105,8 +105,8 @@ class Changes:
 
     @property
     def source(self) -> DataFrame:
-        """The rows, with a broadcast hint if they fit."""
-        return F.broadcast(self.rows) if self.can_broadcast else self.rows
+        """The rows, with a hint to broadcast them if they fit, and otherwise to shuffle."""
+        return joins.hint_batch(self.rows, can_broadcast=self.can_broadcast)
 
     def build_range_filter(self, key_sql: Sequence[str]) -> str:
         """Build a condition on the expressions of a key that matches every changed key, and lets Delta skip files."""
@@ -138,7 +138,7 @@ class Changes:
             return rows.filter(self.build_hash_filter(key_sql))
         plans.record(Plan.NARROW_BY_JOIN)
         hashes = self.rows.selectExpr(f"{_build_hash_sql([key.path for key in self.keys])} AS _lakelog_hash")
-        hashes = F.broadcast(hashes) if self.count <= limits.BROADCAST_MAX_ROWS else hashes
+        hashes = joins.hint_batch(hashes, can_broadcast=self.count <= limits.BROADCAST_MAX_ROWS)
         return rows.join(hashes, F.expr(f"_lakelog_hash = {_build_hash_sql(key_sql)}"), "left_semi")
 
 

@@ -14,7 +14,7 @@ from lakelog.model.targets import HISTORY
 from lakelog.publishing import columns, periods, restored, rows
 from lakelog.publishing.attempt import Attempt
 from lakelog.publishing.changes import Changes
-from lakelog.storage import tables
+from lakelog.storage import joins, tables
 from lakelog.storage.local_tables import scan_files
 from lakelog.storage.statement import plan_once
 
@@ -118,6 +118,8 @@ def _drop_repeated(attempt: Attempt, changes: Changes) -> Changes:
 def _drop_applied(attempt: Attempt, changes: Changes) -> Changes:
     conversion = attempt.conversion
     candidates = changes.narrow(attempt.log, attempt.stored, conversion.list_key_sql())
+    # The candidates are about as many as the changes.
+    candidates = joins.hint_batch(candidates, can_broadcast=changes.can_broadcast)
     return Changes.compute(attempt.log, rows.drop_applied(conversion, changes.rows, candidates), changes.count)
 
 

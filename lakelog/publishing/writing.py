@@ -28,7 +28,7 @@ from lakelog.publishing.ownership import Predecessor
 from lakelog.publishing.rows import DELETED
 from lakelog.publishing.selection import read_changes
 from lakelog.publishing.state import TableState, read_state
-from lakelog.storage import table_properties, tables
+from lakelog.storage import joins, table_properties, tables
 from lakelog.storage.commits import create_commit_tag
 from lakelog.storage.session_conf import override_conf
 from lakelog.storage.statement import can_narrow, lock_for_commit, small_statement
@@ -187,7 +187,7 @@ def _delete_duplicates(attempt: Attempt) -> DataFrame:
         return attempt.stored
     same_key = rows.build_same_key_sql(conversion)
     tables.merge(
-        repeated,
+        joins.hint_shuffle(repeated),
         attempt.table,
         on=same_key,
         clauses="WHEN MATCHED THEN DELETE",
@@ -225,6 +225,7 @@ def _run_merge(attempt: Attempt, changes: Changes, conversion: Conversion) -> No
             in_one_task = is_few and attempt.table_rows <= MAX_FILTERED_ROWS
         else:
             plans.record(Plan.PUBLISH_MERGE)
+            conf |= joins.HINTED_BROADCASTS_CONF if attempt.layout.has_vectors else {}
     narrow_conf = ONE_TASK_CONF if in_one_task and can_narrow(attempt.log.spark) else {}
     with override_conf(attempt.log.spark, narrow_conf, is_narrow=True):
         tables.merge(

@@ -28,7 +28,7 @@ from lakelog.model.topic_log import TopicLog
 from lakelog.model.widening import plan_type_changes, widen_column
 from lakelog.snapshots import time_travel
 from lakelog.snapshots.time_travel import Point
-from lakelog.storage import history
+from lakelog.storage import history, joins
 from lakelog.storage.errors import build_unknown_version_error
 from lakelog.storage.reader import open_table
 
@@ -165,8 +165,7 @@ class _Feed:
         written = _union([self._pack(self._read_written(step), step.version) for step in steps])
         keys = written.select(*KEY_COLUMNS)
         base = steps[0].version - 1
-        if sum(step.records for step in steps) <= BROADCAST_MAX_KEYS:
-            keys = F.broadcast(keys)
+        keys = joins.hint_batch(keys, can_broadcast=sum(step.records for step in steps) <= BROADCAST_MAX_KEYS)
         replaced = self._read(base).alias("s").join(keys.alias("t"), F.expr(SAME_KEY), "left_semi")
         rows = self._pack(replaced, base).unionAll(written)
         previous = "lag(new) OVER (PARTITION BY `partition`, key ORDER BY `commit`) AS old"

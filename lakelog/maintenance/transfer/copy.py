@@ -37,7 +37,7 @@ from lakelog.model.ordering import OrderingRule
 from lakelog.model.records import build_lookup, build_timestamp, measure_record
 from lakelog.model.spark_functions import F
 from lakelog.model.topic_log import TopicLog
-from lakelog.storage import frames, history, table_properties, tables
+from lakelog.storage import frames, history, joins, table_properties, tables
 from lakelog.storage.lost_executors import survives_lost_executors
 
 if TYPE_CHECKING:
@@ -143,7 +143,7 @@ def _read_records(old: TopicLog, state: TopicState) -> DataFrame:
     if not find_removed_ranges(state) or state.progress.empty:
         return records
     stored = fresh.plan_pinned_query(old, fresh.build_stored_sql(old, state.progress.version))
-    lost = stored.join(records.select("partition", "offset"), ["partition", "offset"], "left_anti")
+    lost = stored.join(joins.hint_shuffle(records.select("partition", "offset")), ["partition", "offset"], "left_anti")
     return records.unionByName(revive_remembered_deletes(old, lost))
 
 

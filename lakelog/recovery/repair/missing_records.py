@@ -23,7 +23,7 @@ from lakelog.model.records import build_lookup
 from lakelog.model.spark_functions import F
 from lakelog.model.topic_log import TopicLog
 from lakelog.recovery.restore.plan import RestoreTarget
-from lakelog.storage import tables
+from lakelog.storage import joins, tables
 
 OffsetRanges = Mapping[int, tuple[int, int]]
 # The maximum number of tokens listed in a message.
@@ -87,7 +87,8 @@ def _find_missing_winners(log: TopicLog, end: LogEnd) -> OffsetRanges:
         rows = erased.exclude_erased(rows, log.uuid, erased.read_erasures(log.spark, log.root, log.uuid)).select(
             join_columns
         )
-        lost = rows.join(bronze.read_records(log).select(join_columns), join_columns, "left_anti").groupBy("partition")
+        in_log = joins.hint_shuffle(bronze.read_records(log).select(join_columns))
+        lost = rows.join(in_log, join_columns, "left_anti").groupBy("partition")
         ranges = lost.agg(F.min("offset").alias("first"), (F.max("offset") + 1).alias("below")).collect()
         return {row["partition"]: (row["first"], row["below"]) for row in ranges}
     return {}

@@ -38,7 +38,7 @@ from lakelog.model.text import format_count
 from lakelog.model.topic_log import TopicLog
 from lakelog.model.widening import widen_column
 from lakelog.recovery.repair.batch_layout import ControlRow, Layout, Merged, move_token, plan_layout
-from lakelog.storage import frames, history, tables
+from lakelog.storage import frames, history, joins, tables
 from lakelog.storage.lock import table_lock
 from lakelog.storage.salvage.fsck import Loss
 
@@ -126,7 +126,8 @@ def describe_missing_rows(log: TopicLog, shortfall: Shortfall) -> str:
         return ""
     place = ["partition", "offset", "key"]
     rows = history.read_pinned(log.spark, log.silver, shortfall.merged.version).filter("control IS NULL")
-    count = rows.select(place).join(_read_records(log, shortfall.version), place, "left_anti").count()
+    in_log = joins.hint_shuffle(_read_records(log, shortfall.version))
+    count = rows.select(place).join(in_log, place, "left_anti").count()
     return f"; only the latest table has the last change of {format_count(count, 'key')}" if count else ""
 
 
@@ -300,7 +301,9 @@ def _add_latest_rows(log: TopicLog, records: DataFrame, merged: Progress) -> Dat
     """Return the rows of the latest table, the merged records that lose to them, and the unmerged records."""
     rule = log.rule
     latest = silver.read_rows(log, merged.version)
-    others = records.join(latest.select("partition", "offset"), ["partition", "offset"], "left_anti")
+    others = records.join(
+        joins.hint_shuffle(latest.select("partition", "offset")), ["partition", "offset"], "left_anti"
+    )
     winners = latest.select(
         "partition",
         "key",

@@ -27,7 +27,7 @@ from lakelog.model.text import choose_hint
 from lakelog.model.topic_log import TopicLog
 from lakelog.snapshots import time_travel
 from lakelog.snapshots.time_travel import Point, StateLocation
-from lakelog.storage import tables
+from lakelog.storage import joins, tables
 from lakelog.storage.reader import open_table
 from lakelog.storage.statement import plan_once_if_narrow
 
@@ -199,7 +199,7 @@ def find_incomplete_partitions(
     with tables.translate_errors(log.table), plan_once_if_narrow(log.spark):
         rows = (
             snapshot_rows.select("partition", "offset")
-            .join(log_offsets, ["partition", "offset"], "left_anti")
+            .join(joins.hint_shuffle(log_offsets), ["partition", "offset"], "left_anti")
             .select("partition")
             .distinct()
             .collect()

@@ -33,7 +33,7 @@ from lakelog.recovery.revert.evidence import Evidence
 from lakelog.recovery.revert.kept import Kept, count_kept, mark_kept, redate_kept, takes_dump_times
 from lakelog.recovery.revert.places import LoadOrder
 from lakelog.recovery.revert.target import Target
-from lakelog.storage import frames, history, tables
+from lakelog.storage import frames, history, joins, tables
 from lakelog.storage.lost_executors import repeat_if_lost
 from lakelog.storage.markers import has_error_marker
 from lakelog.storage.reader import open_table
@@ -241,7 +241,7 @@ def _read_candidates(
 
     # The aliases make new attributes. Spark cannot resolve a join of a union with a checkpoint of itself.
     keys = load.rows.filter(load.is_winner()).select(*[F.col(name).alias(name) for name in KEY])
-    keys = load.broadcast_if_small(keys, "key")
+    keys = load.hint_join(keys, "key")
     rows = records.join(keys, KEY, "left_semi")
     rows = rows.dropDuplicates(["partition", "offset"]) if evidence.older else rows
     rows = rows.select(*KEY, *ROW[:-2], "batch", F.col("batch").isin(_list_later_dumps(target)).alias("from_dump"))
@@ -409,7 +409,7 @@ def _commit_by_merge(log: TopicLog, changes: Changes, after: Progress, metadata:
     rows = _select_new_rows(log, changes, now, ("old.offset AS match_offset", "string(NULL) AS match_digest"))
     source = rows.unionAll(silver.build_progress_frame(log, after, now, replaces=changes.progress))
     tables.merge(
-        source,
+        joins.hint_shuffle(source),
         log.silver,
         on="t.bucket = s.bucket AND t.partition = s.partition AND t.offset = s.match_offset"
         f" AND (s.match_digest IS NULL OR s.match_digest = {ROW_DIGEST_SQL})",

@@ -37,7 +37,7 @@ def count_changed_periods(log: TopicLog, state: TopicState, changes: Changes) ->
     period_id = quote_identifier(name_period_columns(log).period_id)
     with tables.translate_errors(log.name):
         records = plan_pinned_query(log, build_history_records_sql(log, state))
-        records = records.join(changes.load.broadcast_if_small(changes.keys.select(*KEY), "key"), KEY, "left_semi")
+        records = records.join(changes.load.hint_join(changes.keys.select(*KEY), "key"), KEY, "left_semi")
         records = frames.checkpoint_lazily(erased.exclude_erased(records, log.uuid, erasures))
         before, after = (
             compute_periods(log, rows).selectExpr(f"{period_id} AS id", f"struct(*) AS {side}")

@@ -38,7 +38,7 @@ from lakelog.recovery.revert.entries import plan_entries
 from lakelog.recovery.revert.kept import PLACE, Kept, redate_kept, takes_dump_times
 from lakelog.recovery.revert.target import Target
 from lakelog.snapshots import take
-from lakelog.storage import frames, history, tables
+from lakelog.storage import frames, history, joins, tables
 from lakelog.storage.lost_executors import repeat_if_lost
 
 if TYPE_CHECKING:
@@ -236,7 +236,7 @@ def _find_returning_records(log: TopicLog, end: LogEnd, target: Target, at: int)
     with tables.translate_errors(log.name):
         rows = silver.read_rows(log).filter((F.unix_millis("merged_at") == at) & F.col("delete_horizon").isNull())
         present = bronze.read_records(log, at=end.version).select("partition", "offset")
-        rows = rows.join(present, ["partition", "offset"], "left_anti")
+        rows = rows.join(joins.hint_shuffle(present), ["partition", "offset"], "left_anti")
         rows = rows.join(batches, F.expr("`partition` = b_partition AND `offset` >= b_first AND `offset` < b_end"))
         rows = rows.withColumns({"appended_at": F.timestamp_millis("b_ms"), "control": F.lit(None).cast("string")})
         rows = frames.checkpoint_lazily(rows.select(*build_log_schema(log.types).names))
