@@ -1661,13 +1661,19 @@ class Topic(Discoverable):
     # ---- maintenance ----
 
     @_spark_operation
-    def maintain(self) -> Maintained:
+    def maintain(self, *, full: bool = False) -> Maintained:
         """Expire snapshots, compact small files and vacuum the topic's tables. Readers and writers are not blocked.
 
-        Files are compacted in closed log segments, and sorted by key in the latest table. Snapshots that outlive
-        ``snapshot.retention.ms`` are copied to separate tables. VACUUM never removes a file that a snapshot needs,
-        even if the table's retention was changed. The lake's system tables (``_lakelog/runs`` and others) are also
-        compacted once they have many files. Work that is already done is skipped.
+        Small files are combined once a table has many. The latest and the published tables are sorted by key once a
+        fifth of their rows have changed, and the values that deletion vectors hide are purged within
+        ``max.compaction.lag.ms``.
+
+        Snapshots that outlive ``snapshot.retention.ms`` are copied to separate tables. VACUUM never removes a file that
+        a snapshot needs, even if the table's retention was changed. The lake's system tables (``_lakelog/runs`` and
+        others) are also compacted once they have many files. Work that is already done is skipped.
+
+        Args:
+            full: Sort and purge now, however few rows have changed, and compact the log's closed segments whole.
 
         Returns:
             What was compacted, expired, copied and vacuumed, and which steps were ``skipped``.
@@ -1675,10 +1681,10 @@ class Topic(Discoverable):
         Raises:
             Conflict: Another writer changed the same files. Completed steps are kept; call again to continue.
 
-        Cost: rewrites the log's small files, scans the latest table's keys and sorts the buckets that need it, lists
-        all files, and writes each snapshot copy in full.
+        Cost: lists all files, rewrites the small ones, and writes each snapshot copy in full. A sort scans a table's
+        keys and rewrites it. A purge rewrites the files that have deletion vectors.
         """
-        return snapshots.maintain_topic(self._context)
+        return snapshots.maintain_topic(self._context, full=full)
 
     @_spark_operation
     def verify(self, *, sample: float = 1.0) -> Verified:

@@ -13,7 +13,7 @@ from lakelog.cli.console.context import CommandContext, TopicArgument, register_
 from lakelog.cli.console.erasure import print_erased
 from lakelog.cli.console.topic_list import All, Topics, run_on_topics
 from lakelog.errors import InvalidRequest
-from lakelog.job.commands.flags import CleanFlags, EraseFlags
+from lakelog.job.commands.flags import CleanFlags, EraseFlags, MaintainFlags
 from lakelog.model.text import format_count
 
 commands = typer.Typer()
@@ -49,16 +49,18 @@ def maintain(
     call: CommandContext,
     topic: Topics = None,
     all: All = False,
+    *,
+    flags: MaintainFlags,
 ) -> None:
     """Sort and compact files, expire snapshots and vacuum tables.
 
-    Files that a retained snapshot needs are never removed.
+    A table is sorted once a fifth of its rows have changed. Files that a retained snapshot needs are never removed.
     """
     run_on_topics(
         call,
         topic,
         all,
-        lambda target: target.maintain(),
+        flags.maintain,
         reports.print_maintained,
         activity="maintaining",
         json_key="maintained",

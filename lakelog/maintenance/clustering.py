@@ -5,7 +5,7 @@ from __future__ import annotations
 import json
 import math
 from dataclasses import dataclass
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, NamedTuple
 
 from lakelog.latest import layout, silver
 from lakelog.metadata.control_rows import CONTROL_BUCKET
@@ -18,6 +18,7 @@ from lakelog.publishing import owner_layout
 from lakelog.publishing.conversion import Conversion, has_char, has_required_parts, index_fields
 from lakelog.publishing.definition import Definition
 from lakelog.publishing.layout import Layout
+from lakelog.publishing.owner_layout import ZOrder
 from lakelog.storage import history, table_properties, tables
 from lakelog.storage.reader import open_table
 
@@ -29,6 +30,14 @@ LARGE_BUCKET_BYTES = 1 << 30
 LARGE_BUCKET_DEPTH = 8
 # Rewrite a bucket if deletion vectors hide more than this fraction of its rows.
 MAX_DELETED_FRACTION = 0.2
+
+
+class Rewrite(NamedTuple):
+    """The numbers of files that a commit removed and added, and whether it left none of the earlier ones."""
+
+    removed: int = 0
+    added: int = 0
+    is_whole: bool = False
 
 
 @dataclass(frozen=True)
@@ -66,8 +75,8 @@ class BucketLayout:
         )
 
 
-def cluster_latest_table(log: TopicLog) -> tuple[int, int]:
-    """Sort the buckets that need it in one commit, and return the numbers of files (removed, added).
+def cluster_latest_table(log: TopicLog, *, force: bool = False) -> Rewrite:
+    """Sort the buckets that need it in one commit, or with ``force`` all of them.
 
     The rows are read inside the transaction. They and the merge progress stay the same, so a merge that was planned
     earlier can still commit afterwards.
@@ -85,9 +94,9 @@ def cluster_latest_table(log: TopicLog) -> tuple[int, int]:
         buckets = measure_buckets(current.filter(F.col("bucket") > CONTROL_BUCKET), bucket="bucket", key="key")
     table_rows = sum(bucket.rows for bucket in buckets)
     has_vectors = log.config.flag("deletion.vectors")
-    chosen = [bucket for bucket in buckets if bucket.needs_sorting(table_rows, has_vectors=has_vectors)]
+    chosen = [bucket for bucket in buckets if force or bucket.needs_sorting(table_rows, has_vectors=has_vectors)]
     if not chosen:
-        return 0, 0
+        return Rewrite()
     rows = sum(bucket.rows for bucket in chosen)
     size = sum(bucket.size for bucket in chosen)
     files = layout.count_files(rows, size, table_rows=table_rows, has_vectors=has_vectors)
@@ -101,33 +110,39 @@ def cluster_latest_table(log: TopicLog) -> tuple[int, int]:
         options={"dataChange": stored.get("delta.enableRowTracking", "false")},
         conf=layout.KEEP_ORDER_CONF,
     )
-    return _count_replaced_files(log, log.silver, version)
+    return Rewrite(*_count_replaced_files(log, log.silver, version), is_whole=len(chosen) == len(buckets))
 
 
-def cluster_published_table(log: TopicLog, table: TableRef) -> tuple[int, int]:
-    """Sort a published table by key if it needs that, and return the numbers of files (removed, added).
+def cluster_published_table(
+    log: TopicLog, definition: Definition, z_order: ZOrder | None, *, force: bool = False
+) -> Rewrite:
+    """Sort a published table by key if it needs that, or with ``force`` in any case.
 
     OPTIMIZE combines files regardless of their keys. It takes over if the table is tiny, has a layout that Delta
-    maintains, or cannot be overwritten with its own rows. `owner_layout` handles a Z-order and ``publish.layout=keep``.
+    maintains, or cannot be overwritten with its own rows. The owner's ``z_order`` is repeated. Apart from that, a table
+    with ``publish.layout=keep`` keeps its order.
     """
-    definition = Definition.read(log.spark, table)
+    table = definition.table
     stored = Layout.read(definition)
     is_kept = log.config.text(PUBLISHED_LAYOUT) == "keep"
-    is_tiny = stored.size <= limits.REWRITTEN_TABLE_BYTES
-    if (is_kept or not is_tiny) and not stored.is_clustered and (z_order := owner_layout.find_z_order(definition)):
-        return owner_layout.repeat_z_order(definition, z_order)
+    is_tiny = stored.size <= limits.REWRITTEN_TABLE_BYTES and not force
+    may_z_order = (is_kept or not is_tiny) and not stored.is_clustered
+    if may_z_order and z_order is not None and owner_layout.list_stored_columns(definition, z_order):
+        if force or owner_layout.has_decayed(definition, z_order):
+            return Rewrite(*owner_layout.repeat_z_order(definition, z_order), is_whole=True)
+        return Rewrite()
     if is_kept and stored.is_by_key:
-        return owner_layout.combine_tiny_files(definition)
+        return Rewrite()
     if is_tiny or not stored.is_by_key or not _can_overwrite(definition):
-        return history.optimize(log.spark, table)
+        return _optimize(definition)
     keys = Conversion(log.types, definition.schema).list_key_sql()
     with tables.translate_errors(table):
         current = tables.read_analyzed(log.spark, table)
         whole = next(iter(measure_buckets(current, bucket="0", key=f"struct({', '.join(keys)})")), None)
     if whole is None:
-        return history.optimize(log.spark, table)
-    if not whole.needs_sorting(whole.rows, has_vectors=stored.has_vectors):
-        return 0, 0
+        return _optimize(definition)
+    if not (force or whole.needs_sorting(whole.rows, has_vectors=stored.has_vectors)):
+        return Rewrite()
     files = layout.count_files(whole.rows, whole.size, has_vectors=stored.has_vectors)
     order = [F.expr(key) for key in keys]
     version = tables.replace(
@@ -138,7 +153,13 @@ def cluster_published_table(log: TopicLog, table: TableRef) -> tuple[int, int]:
         options={"dataChange": "false"},
         conf=layout.KEEP_ORDER_CONF,
     )
-    return _count_replaced_files(log, table, version)
+    return Rewrite(*_count_replaced_files(log, table, version), is_whole=True)
+
+
+def _optimize(definition: Definition) -> Rewrite:
+    files = definition.detail["numFiles"]
+    removed, added = history.optimize(definition.spark, definition.table)
+    return Rewrite(removed, added, is_whole=removed >= files)
 
 
 def _can_overwrite(definition: Definition) -> bool:

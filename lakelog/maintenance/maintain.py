@@ -12,16 +12,19 @@ import re
 from collections.abc import Sequence
 from typing import TYPE_CHECKING
 
-from lakelog.errors import Conflict, Damaged, NotFound
+from lakelog.errors import CATALOG_RESTRICTED, Conflict, Damaged, InvalidRequest, NotFound
 from lakelog.latest import silver
 from lakelog.latest.erasure import erased
 from lakelog.log.tokens import TOKEN_PARTITION
-from lakelog.maintenance.clustering import cluster_latest_table, cluster_published_table
+from lakelog.maintenance import small_files
+from lakelog.maintenance.keyed_tables import LatestTable, PublishedTable
 from lakelog.maintenance.ledger_trimming import trim_ledger
+from lakelog.maintenance.rewrites import Rewrites
 from lakelog.metadata import snapshot_registry
 from lakelog.metadata.commit_metadata import build_metadata
 from lakelog.metadata.snapshot_registry import SnapshotEntry
 from lakelog.metadata.tail import LogEnd
+from lakelog.model import limits
 from lakelog.model.names import TableRef
 from lakelog.model.results import Maintained
 from lakelog.model.retry import MAX_ATTEMPTS
@@ -58,18 +61,17 @@ RECORD_FILE = re.compile(r"/partition(=|%3D)\d+/segment(=|%3D)\d+/[^/]+$")
 COPY_GRACE_MS = 3_600_000
 
 
-def maintain(log: TopicLog, end: LogEnd, expired: Sequence[str], *, now: int) -> Maintained:
+def maintain(log: TopicLog, end: LogEnd, expired: Sequence[str], *, now: int, full: bool = False) -> Maintained:
     """Run the steps of `Topic.maintain` that follow snapshot expiry. Each step is idempotent."""
     compacted: dict[str, tuple[int, int]] = {}
     skipped: list[str] = []
     with skip_if_restricted(skipped):
-        compacted["bronze"] = _optimize_log(log, end, closed=True)
-    with skip_if_restricted(skipped):
-        compacted["silver"] = _optimize_silver(log)
+        compacted["bronze"] = _maintain_log(log, end, full=full)
     published = list_owned(log)
-    for aimed, table in published:
-        with skip_if_restricted(skipped):
-            compacted[aimed.target.directory] = cluster_published_table(aimed, table)
+    rewrites = Rewrites(log, now=now, full=full)
+    rewrites.run([LatestTable(log), *(PublishedTable(aimed, table) for aimed, table in published)])
+    compacted |= rewrites.files
+    skipped += rewrites.skipped
     promoted = promote(log, now=now)
     retention.apply_retention(log, log.config, now=now)
     with skip_if_restricted(skipped), contextlib.suppress(Conflict):
@@ -112,6 +114,21 @@ def _build_commit_metadata(end: LogEnd) -> str:
     return build_metadata("maintain", checked=end.version, ends=end.ends())
 
 
+def _maintain_log(log: TopicLog, end: LogEnd, *, full: bool) -> tuple[int, int]:
+    """Combine the log's small files. If it is tiny, or with ``full``, compact its closed segments whole."""
+    if full or open_table(log.spark, log.table).size() <= limits.REWRITTEN_TABLE_BYTES:
+        return _optimize_log(log, end, closed=True)
+    try:
+        removed, added = small_files.combine_records(log, end)
+    except InvalidRequest as error:
+        if error.name != CATALOG_RESTRICTED:
+            raise
+        # The platform rejects the size limit. A closed segment is then rewritten once, whatever its size.
+        return _optimize_log(log, end, closed=True)
+    control_removed, control_added = _optimize_log(log, end, closed=False)
+    return removed + control_removed, added + control_added
+
+
 def _optimize_log(log: TopicLog, end: LogEnd, *, closed: bool) -> tuple[int, int]:
     """Compact bronze's ``closed`` segments, which receive no appends, and its tokens, ledger and state rows.
 
@@ -128,13 +145,6 @@ def _optimize_log(log: TopicLog, end: LogEnd, *, closed: bool) -> tuple[int, int
     if not chosen:
         return 0, 0
     return history.optimize(log.spark, log.table, " OR ".join(chosen), user_metadata=_build_commit_metadata(end))
-
-
-def _optimize_silver(log: TopicLog) -> tuple[int, int]:
-    """Sort silver's files by key. If an external overwrite removed the partitioning, only compact them."""
-    if tables.read_partition_columns(log.spark, log.silver) != ("bucket",):
-        return history.optimize(log.spark, log.silver)
-    return cluster_latest_table(log)
 
 
 def _vacuum_runs(log: TopicLog) -> None:

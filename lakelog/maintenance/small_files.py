@@ -1,62 +1,145 @@
-"""Combine the tiny files that frequent runs leave, between two maintenance runs.
+"""Combine the small files that runs leave behind, at a cost that does not grow with the table.
 
-Each append adds a file to the log and perhaps the quarantine, and each merge can add one to the latest and the
-published table. Only files below a size limit are rewritten, so the cost does not grow with the table.
+Each append adds files to the log and perhaps the quarantine, and each merge adds one to the latest and the published
+tables. OPTIMIZE combines files regardless of their keys, so it gets a size limit that leaves the sorted files alone.
+The table's recent commits tell whether enough small files have gathered, so no data file is opened to find out.
 """
 
 from __future__ import annotations
 
 import contextlib
+from collections.abc import Callable, Iterable, Iterator
+from typing import TYPE_CHECKING, Any
 
 from lakelog.errors import Conflict
-from lakelog.latest.layout import KEEP_ORDER_CONF
+from lakelog.latest.layout import KEEP_ORDER_CONF, MAX_FILE_BYTES
 from lakelog.maintenance.clustering import MAX_DELETED_FRACTION
-from lakelog.maintenance.maintain import MIN_FILES_TO_COMPACT
 from lakelog.metadata.commit_metadata import build_metadata
 from lakelog.metadata.tail import LogEnd
+from lakelog.model.config import PUBLISHED_LAYOUT
 from lakelog.model.names import TableRef
+from lakelog.model.targets import Target
 from lakelog.model.topic_log import TopicLog
 from lakelog.publishing.ownership import list_owned
 from lakelog.quality import quarantine
-from lakelog.storage import history
-from lakelog.storage.catalog import skip_if_restricted
+from lakelog.storage import history, tables
+from lakelog.storage.catalog import build_restricted_error, skip_if_restricted
+from lakelog.storage.file_changes import FileChanges
 from lakelog.storage.reader import open_table
 from lakelog.storage.session import get_conf
 from lakelog.storage.statement import override_conf
 
-SMALL_FILE_BYTES = 2 << 20
-# Without deletion vectors, a merge rewrites every file that it touches, so such a table keeps its files small.
-SMALL_REWRITTEN_FILE_BYTES = 64 << 10
-MIN_FILE_SIZE = "spark.databricks.delta.optimize.minFileSize"
+if TYPE_CHECKING:
+    from pyspark.sql import SparkSession
+
+# Files are combined once the commits since the last OPTIMIZE have added this many small ones.
+MIN_SMALL_FILES = 16
+RECENT_COMMITS = 100
+# A file is small below half of the table's average, within these bounds. Combined files grow to four times that limit.
+MIN_LIMIT = 64 << 10
+MAX_LIMIT = MAX_FILE_BYTES // 4
+COMBINED_FACTOR = 4
+# The log and the quarantine have no order of files to keep.
+MIN_UNORDERED_LIMIT = 2 << 20
+# With publish.layout=keep, any larger file may be a part of the owner's layout.
+MAX_KEPT_LIMIT = 1 << 20
+RECORD_SEGMENTS = "partition >= 0 AND segment >= 0"
 
 
 def combine_small_files(log: TopicLog, end: LogEnd) -> dict[str, tuple[int, int]]:
-    """Combine small files in the tables that have many. Return the numbers of files (removed, added) by table."""
-    metadata = build_metadata("maintain", checked=end.version, ends=end.ends())
-    combined = {"bronze": _combine(log, log.table, "partition >= 0 AND segment >= 0", metadata)}
-    combined["silver"] = _combine(log, log.silver)
+    """Combine small files in all tables that have many. Return the numbers of files (removed, added) by table.
+
+    A table is left for the next time after a conflict with another writer, or if the platform rejects the limit.
+    """
+    steps: dict[str, Callable[[], tuple[int, int]]] = {
+        "bronze": lambda: combine_records(log, end),
+        "silver": lambda: combine_ordered(log, log.silver),
+        "quarantine": lambda: combine_quarantined(log),
+    }
+    combined = {}
+    for name, step in steps.items():
+        with contextlib.suppress(Conflict), skip_if_restricted([]):
+            combined[name] = step()
     for aimed, table in list_owned(log):
-        combined[aimed.target.directory] = _combine(log, table)
-    if quarantine.exists(log):
-        combined["quarantine"] = _combine(log, log.quarantine)
+        with contextlib.suppress(Conflict), skip_if_restricted([]):
+            combined[aimed.target.directory] = combine_ordered(log, table, aimed.target)
     return {name: files for name, files in combined.items() if files[0]}
 
 
-def _combine(log: TopicLog, table: TableRef, where: str | None = None, metadata: str | None = None) -> tuple[int, int]:
-    """Combine one table's small files. After a conflict with another writer, leave them for the next time."""
-    opened = open_table(log.spark, table)
-    if len(opened.files()) < MIN_FILES_TO_COMPACT:
+def combine_records(log: TopicLog, end: LogEnd) -> tuple[int, int]:
+    """Combine small files within each of the log's segments."""
+    metadata = build_metadata("maintain", checked=end.version, ends=end.ends())
+    return _combine(log.spark, log.table, lowest=MIN_UNORDERED_LIMIT, where=RECORD_SEGMENTS, metadata=metadata)
+
+
+def combine_quarantined(log: TopicLog) -> tuple[int, int]:
+    """Combine the small files of the quarantine, if the topic has one."""
+    return _combine(log.spark, log.quarantine, lowest=MIN_UNORDERED_LIMIT) if quarantine.exists(log) else (0, 0)
+
+
+def combine_ordered(log: TopicLog, table: TableRef, target: Target | None = None) -> tuple[int, int]:
+    """Combine the small files of the latest table, or of the published table of a ``target``."""
+    is_kept = target is not None and log.config.text(PUBLISHED_LAYOUT) == "keep"
+    return _combine(log.spark, table, lowest=MIN_LIMIT, highest=MAX_KEPT_LIMIT if is_kept else MAX_LIMIT)
+
+
+def _combine(
+    spark: SparkSession,
+    table: TableRef,
+    *,
+    lowest: int,
+    highest: int = MAX_LIMIT,
+    where: str | None = None,
+    metadata: str | None = None,
+) -> tuple[int, int]:
+    """Combine a table's small files if it has many.
+
+    Raises:
+        Conflict: Another writer changed the same files.
+        InvalidRequest: The platform rejects the size limit or the statement (CATALOG_RESTRICTED).
+    """
+    commits = open_table(spark, table).history(RECENT_COMMITS)
+    if not has_many_small_files(commits, highest):
         return 0, 0
-    is_rewritten = table != log.table and opened.properties.get("delta.enableDeletionVectors") != "true"
-    limit = SMALL_REWRITTEN_FILE_BYTES if is_rewritten else SMALL_FILE_BYTES
+    detail = tables.read_detail(spark, table)
+    if detail["numFiles"] < MIN_SMALL_FILES:
+        return 0, 0
+    limit = min(max(detail["sizeInBytes"] // detail["numFiles"] // 2, lowest), highest)
+    with limit_file_sizes(spark, limit) as is_limited:
+        if not is_limited:
+            raise build_restricted_error(
+                table, "small files are not combined, because this Spark does not let lakelog limit OPTIMIZE to them"
+            )
+        return history.optimize(spark, table, where, user_metadata=metadata)
+
+
+def has_many_small_files(commits: Iterable[Any], limit: int) -> bool:
+    """Return whether a table's recent commits, newest first, may have left enough files below ``limit`` to combine.
+
+    That is also assumed if they reach back neither to an OPTIMIZE nor to the table's creation.
+    """
+    added = 0
+    for commit in commits:
+        if commit["operation"] == "OPTIMIZE":
+            return added >= MIN_SMALL_FILES
+        changes = FileChanges.of(commit)
+        if changes.added_bytes < limit * changes.added:
+            added += max(0, changes.added - changes.removed)
+        if commit["version"] == 0:
+            return added >= MIN_SMALL_FILES
+    return True
+
+
+@contextlib.contextmanager
+def limit_file_sizes(spark: SparkSession, limit: int) -> Iterator[bool]:
+    """Make OPTIMIZE and REORG in a block combine only files below ``limit`` bytes. Yield whether Spark allows that."""
     settings = {
         **KEEP_ORDER_CONF,
-        MIN_FILE_SIZE: str(limit),
-        "spark.databricks.delta.optimize.maxFileSize": str(4 * limit),
+        history.MIN_FILE_SIZE: str(limit),
+        history.MAX_FILE_SIZE: str(COMBINED_FACTOR * limit),
         "spark.databricks.delta.optimize.maxDeletedRowsRatio": str(MAX_DELETED_FRACTION),
+        # With liquid clustering, Delta would otherwise cluster all earlier files again, up to 100 GB.
+        "spark.databricks.delta.optimize.clustering.mergeStrategy.minCubeSize.threshold": str(limit),
     }
-    with contextlib.suppress(Conflict), skip_if_restricted([]), override_conf(log.spark, settings):
-        # A serverless session rejects the limits, and would rewrite the whole table.
-        if get_conf(log.spark, MIN_FILE_SIZE) == str(limit):
-            return history.optimize(log.spark, table, where, user_metadata=metadata)
-    return 0, 0
+    with override_conf(spark, settings):
+        yield get_conf(spark, history.MIN_FILE_SIZE) == str(limit)

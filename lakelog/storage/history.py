@@ -25,7 +25,10 @@ if TYPE_CHECKING:
 LISTING_CONF = {"spark.sql.sources.parallelPartitionDiscovery.parallelism": "4"}
 # The tasks of Delta 4.4's REORG ask for the session, which only an executor inside the driver has.
 NO_SESSION_ON_EXECUTOR = "No active or default Spark session found"
+CANNOT_PURGE = "this version of Delta can purge its deleted rows only in a Spark session with a local master"
 MIN_REWRITTEN_FILE_BYTES = 16 << 20
+MIN_FILE_SIZE = "spark.databricks.delta.optimize.minFileSize"
+MAX_FILE_SIZE = "spark.databricks.delta.optimize.maxFileSize"
 
 
 def read_pinned(spark: SparkSession, table: TableRef, version: int | None) -> DataFrame:
@@ -132,7 +135,11 @@ def optimize(
     statement = f"OPTIMIZE {table.sql()}{f' WHERE {where}' if where else ''}"
     if z_order:
         statement += f" ZORDER BY ({', '.join(z_order)})"
-    metrics = _commit(spark, table, statement, user_metadata, conf)[0]["metrics"]
+    return _count_files(_commit(spark, table, statement, user_metadata, conf))
+
+
+def _count_files(result: list[Row]) -> tuple[int, int]:
+    metrics = result[0]["metrics"]
     return int(metrics["numFilesRemoved"]), int(metrics["numFilesAdded"])
 
 
@@ -143,13 +150,21 @@ def purge(spark: SparkSession, table: TableRef) -> None:
         Conflict: Another writer changed the same files. The table is unchanged.
         InvalidRequest: This Spark cannot rewrite them (CATALOG_RESTRICTED).
     """
+    if purge_files(spark, table) is None and not _was_just_rewritten(spark, table):
+        _rewrite_all_files(spark, table)
+
+
+def purge_files(spark: SparkSession, table: TableRef) -> tuple[int, int] | None:
+    """Rewrite only the files that have deletion vectors, and return their numbers (removed, added).
+
+    Return None if this Delta cannot do that on a cluster.
+    """
     try:
-        _commit(spark, table, f"REORG TABLE {table.sql()} APPLY (PURGE)", None)
+        return _count_files(_commit(spark, table, f"REORG TABLE {table.sql()} APPLY (PURGE)", None))
     except Exception as error:
         if NO_SESSION_ON_EXECUTOR not in str(error):
             raise
-        if not _was_just_rewritten(spark, table):
-            _rewrite_all_files(spark, table)
+        return None
 
 
 def _rewrite_all_files(spark: SparkSession, table: TableRef) -> None:
@@ -157,12 +172,10 @@ def _rewrite_all_files(spark: SparkSession, table: TableRef) -> None:
     detail = read_detail(spark, table)
     column = _choose_order_column(read(spark, table).drop(*detail["partitionColumns"]))
     if column is None or "clustering" in detail["tableFeatures"]:
-        raise build_restricted_error(
-            table, "this version of Delta can purge its deleted rows only in a Spark session with a local master"
-        )
+        raise build_restricted_error(table, CANNOT_PURGE)
     file_bytes = max(MIN_REWRITTEN_FILE_BYTES, detail["sizeInBytes"] // max(1, detail["numFiles"]))
     conf = {
-        "spark.databricks.delta.optimize.maxFileSize": str(file_bytes),
+        MAX_FILE_SIZE: str(file_bytes),
         "spark.databricks.delta.optimize.zorder.checkStatsCollection.enabled": "false",
     }
     _commit(spark, table, f"OPTIMIZE {table.sql()} ZORDER BY ({column})", None, conf)

@@ -158,7 +158,7 @@ def test_small_files_of_the_quarantine_are_combined(lake, tmp_path, monkeypatch)
     topic = create_gated_topic(lake, tmp_path)
     for key in "ab":
         topic.append([make_record(key, -1)])
-    monkeypatch.setattr(small_files, "MIN_FILES_TO_COMPACT", 2)
+    monkeypatch.setattr(small_files, "MIN_SMALL_FILES", 2)
     assert small_files.combine_small_files(topic.log, topic._context.prepare_write())["quarantine"][1] == 1
     assert topic.quarantined().count() == 2
 

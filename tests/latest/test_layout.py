@@ -83,7 +83,8 @@ def test_merge_touches_only_its_key_range_and_maintain_removes_overlap(lake, key
     assert sorted(after.values()) == sorted([*survivors, [390, 395, 410]])
     assert after.keys() & before.keys() == set(untouched)
 
-    assert topic.maintain().files["silver"] == (7, 7)
+    assert "silver" not in topic.maintain().files, "three changes are not worth a sort"
+    assert topic.maintain(full=True).files["silver"] == (7, 7)
     assert is_clustered(read_files(topic))
     assert_values(topic, {390: 1, 395: 1, 410: 1})
 
@@ -97,14 +98,14 @@ def test_maintain_converts_an_unsorted_table_once(lake, monkeypatch):
     merged = merge_numbers(topic, [0, 1198], 1)
     assert (merged.updated, merged.advice, is_clustered(read_files(topic))) == (2, None, False)
 
-    assert topic.maintain().files["silver"] == (2, 6)
+    assert topic.maintain(full=True).files["silver"] == (2, 6)
     files = read_files(topic)
     assert is_clustered(files)
     assert {pyarrow.parquet.read_metadata(path).row_group(0).num_rows for path in files} == {50}
     commit = Path(topic.silver.path, "_delta_log", f"{merged.version + 2:020}.json").read_text()
     actions = [action for line in commit.splitlines() for action in json.loads(line).values()]
     assert {action["dataChange"] for action in actions if "path" in action} == {False}
-    assert "silver" not in topic.maintain().files
+    assert "silver" not in topic.maintain(full=True).files
     assert_values(topic, {0: 1, 1198: 1})
 
 

@@ -11,7 +11,7 @@ from deltalake import DeltaTable
 
 from lakelog import Lake
 from lakelog.latest import layout
-from lakelog.maintenance.clustering import cluster_published_table
+from lakelog.maintenance.keyed_tables import PublishedTable
 from lakelog.model import limits
 from lakelog.publishing import changes, target
 from lakelog.publishing.changes import Changes
@@ -151,8 +151,8 @@ def test_maintenance_restores_key_order_and_changes_no_row(lake, small_files):
     assert not is_in_key_order(published.table)
 
     table = target.locate(customers.log)
-    assert cluster_published_table(customers.log, table) == (4, 3)
-    assert cluster_published_table(customers.log, table) == (0, 0)
+    assert PublishedTable(customers.log, table).sort(None) == (4, 3, True)
+    assert PublishedTable(customers.log, table).sort(None) == (0, 0, False)
     assert is_in_key_order(published.table)
     assert read_published(customers) == [(key, "a") for key in range(60)]
     assert read_feed(customers, published.version + 1) == []
@@ -167,7 +167,7 @@ def test_sorting_keeps_a_publish_that_overtakes_it(lake, monkeypatch):
     put(customers, k1="a2", k2=None, k6="f")
     set_table_size(monkeypatch, "small")
     run_before_first_call(monkeypatch, tables, "replace", customers.publish)
-    cluster_published_table(customers.log, target.locate(customers.log))
+    PublishedTable(customers.log, target.locate(customers.log)).sort(None)
     assert read_published(customers) == [(1, "a2"), (3, "c"), (4, "d"), (5, "e"), (6, "f")]
 
 
@@ -198,7 +198,7 @@ def test_an_adopted_table_with_many_key_types_is_filtered_and_sorted(lake, spark
 
     set_table_size(monkeypatch, "large")
     assert summarize(stock.publish()) == ("incremental", 0, 5, 0)
-    _, added = cluster_published_table(stock.log, target.locate(stock.log))
+    added = PublishedTable(stock.log, target.locate(stock.log)).sort(None).added
     assert added == 1
     assert sorted(row.qty for row in spark.table(name).collect()) == [5, 10, 11, 12, 13, 14]
     assert describe(spark, name) == definition

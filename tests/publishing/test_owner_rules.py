@@ -6,7 +6,8 @@ import pytest
 from deltalake import DeltaTable
 
 from lakelog import Refused
-from lakelog.maintenance.clustering import cluster_published_table
+from lakelog.maintenance import small_files
+from lakelog.maintenance.keyed_tables import PublishedTable
 from lakelog.publishing import owner_layout, target
 from lakelog.storage import history
 from tests.printed import run_printed
@@ -32,13 +33,14 @@ def test_maintenance_repeats_a_z_order_once_files_have_changed(lake, spark, tmp_
     topic = create_customers(lake, path, value="day INT, note STRING", publish_layout="keep")
     table = target.locate(topic.log)
     spark.sql(ORDERS).write.format("delta").save(path)
-    history.optimize(spark, table, z_order=["day"], conf={owner_layout.MAX_FILE_SIZE: "70000"})
+    history.optimize(spark, table, z_order=["day"], conf={history.MAX_FILE_SIZE: "70000"})
     by_owner = count_files(path)
     assert is_ordered_by_day(path) and by_owner > 1
-    assert cluster_published_table(topic.log, table) == (0, 0)
+    published = PublishedTable(topic.log, table)
+    assert published.sort(published.find_z_order(None)).removed == 0
     spark.sql(ORDERS).write.format("delta").mode("overwrite").save(path)
     assert not is_ordered_by_day(path) and count_files(path) == 2
-    cluster_published_table(topic.log, table)
+    published.sort(published.find_z_order(None))
     # Delta chooses the number of files by the bytes that it reads, and these were compressed less.
     assert is_ordered_by_day(path) and by_owner <= count_files(path) <= 2 * by_owner
 
@@ -52,7 +54,7 @@ def test_an_adopted_table_keeps_its_layout(lake, spark, tmp_path, monkeypatch):
     topic.maintain()
     assert is_ordered_by_day(path) and count_files(path) == 4
 
-    history.optimize(spark, target.locate(topic.log), z_order=["day"], conf={owner_layout.MAX_FILE_SIZE: "70000"})
+    history.optimize(spark, target.locate(topic.log), z_order=["day"], conf={history.MAX_FILE_SIZE: "70000"})
     files = count_files(path)
     topic.append(spark.sql(ORDERS).filter("id < 30").selectExpr("id", "day", "'new' AS note"))
     topic.merge()
@@ -62,9 +64,11 @@ def test_an_adopted_table_keeps_its_layout(lake, spark, tmp_path, monkeypatch):
     assert topic.publish().version is None
 
     monkeypatch.setattr(owner_layout, "MAX_COMMITS", 1)
-    monkeypatch.setattr(owner_layout, "MANY_FILES", 3)
-    spark.sql(f"ALTER TABLE delta.`{path}` SET TBLPROPERTIES (team = 'sales')")
-    assert topic.maintain().files["published"] == (files, 1)
+    monkeypatch.setattr(small_files, "MIN_SMALL_FILES", 3)
+    monkeypatch.setattr(small_files, "MIN_LIMIT", 0)
+    for number in range(3):
+        spark.sql(ORDERS).filter(f"id = {number}").coalesce(1).write.format("delta").mode("append").save(path)
+    assert topic.maintain().files["published"] == (3, 1), "only the tiny files are combined"
 
 
 @pytest.mark.long

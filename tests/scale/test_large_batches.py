@@ -8,7 +8,8 @@ from lakelog import Lake
 from lakelog.latest import compare, layout
 from lakelog.model import limits
 from lakelog.model.config import ALL_VECTORS
-from lakelog.publishing import changes
+from lakelog.model.topic_defaults import PRIVATE_LATEST
+from lakelog.publishing import changes, writing
 from tests.scale.metrics import record_stages
 from tests.scale.sizes import lower_limits
 
@@ -52,7 +53,7 @@ def session(spark, monkeypatch):
     )
     monkeypatch.setattr(compare, "MAX_LISTED_OFFSETS", MAX_BROADCAST)
     monkeypatch.setattr(changes, "MAX_FILTERED_CHANGES", MAX_BROADCAST)
-    monkeypatch.setattr(changes, "MAX_BITMAP_CHANGES", MAX_BROADCAST)
+    monkeypatch.setattr(writing, "MAX_BITMAP_CHANGES", MAX_BROADCAST)
     monkeypatch.setattr(layout, "compute_file_rows", lambda *_, **__: ROWS // 4)
     session = spark.newSession()
     # Adaptive execution would broadcast a table that it has measured, as it may.
@@ -116,7 +117,7 @@ def test_a_large_batch_shuffles_little_more_than_a_merge_by_hand(session, tmp_pa
     session.conf.set("spark.sql.autoBroadcastJoinThreshold", "-1")
     texts = ["md5(string(id * 7 + {0})) AS note", "md5(string(id * 11 + {0})) AS name"]
     first, second = ([text.format(rev) for text in texts] for rev in (1, 2))
-    settings = ALL_VECTORS if has_vectors else {}
+    settings = ALL_VECTORS if has_vectors else PRIVATE_LATEST
     topic = create_loaded_topic(session, tmp_path / "lake", "rev INT, note STRING, name STRING", first, settings)
     by_hand = tmp_path / "by_hand"
     writer = build_changes(session, 1, 1, first).write.format("delta")
@@ -138,7 +139,7 @@ def test_a_large_batch_shuffles_little_more_than_a_merge_by_hand(session, tmp_pa
     peer = count_shuffled_bytes(lambda: session.sql(statement).collect())
     steps = {"append": lambda: topic.append(batch), "merge": topic.merge, "publish": topic.publish}
     shuffled = {name: count_shuffled_bytes(step) for name, step in steps.items()}
-    print(peer, shuffled)
+    print(f"Shuffled bytes: {shuffled}, and {peer} by hand")
 
     assert count_revisions(topic) == {1: ROWS - ROWS // LARGE_STRIDE, 2: ROWS // LARGE_STRIDE}
     assert sum(shuffled.values()) <= 1.5 * peer, (shuffled, peer)

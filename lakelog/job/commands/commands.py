@@ -15,7 +15,15 @@ from typing import TYPE_CHECKING, Any
 from lakelog.errors import InvalidRequest, LakelogError, NotReady
 from lakelog.ingest.options import KAFKA_OPTIONS
 from lakelog.job.commands.each_topic import TopicOutcomes, apply_to_topics, find_failure, list_topics
-from lakelog.job.commands.flags import CleanFlags, CompareFlags, EraseFlags, MergeFlags, RunFlags, VerifyFlags
+from lakelog.job.commands.flags import (
+    CleanFlags,
+    CompareFlags,
+    EraseFlags,
+    MaintainFlags,
+    MergeFlags,
+    RunFlags,
+    VerifyFlags,
+)
 from lakelog.job.commands.republish import Republished, find_worst_error, republish
 from lakelog.job.config.settings import Settings, get_root_override, load
 from lakelog.job.config.source_options import parse_inputs, select_sources
@@ -293,7 +301,7 @@ def _clean(work: JobContext) -> Outcome:
 
 
 def _maintain(work: JobContext) -> Outcome:
-    return _run_on_topics(work, "maintained", lambda topic: topic.maintain())
+    return _run_on_topics(work, "maintained", MaintainFlags.of(vars(work.given)).maintain)
 
 
 def _erase(work: JobContext) -> Outcome:

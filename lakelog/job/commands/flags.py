@@ -14,7 +14,7 @@ if TYPE_CHECKING:
     from lakelog.api.base_lake import BaseLake
     from lakelog.api.topic import Topic
     from lakelog.job.running.preparation import RunOptions
-    from lakelog.model.results import Cleaned, Merged, Repaired, Verified
+    from lakelog.model.results import Cleaned, Maintained, Merged, Repaired, Verified
 
 F = TypeVar("F", bound="Flags")
 NO_PUBLISH = "Leave the published table as it is until the next run or publish."
@@ -190,6 +190,17 @@ class CleanFlags(Flags):
 
 
 @dataclass(frozen=True)
+class MaintainFlags(Flags):
+    """The options of ``maintain``."""
+
+    full: bool = flag(False, "Sort the tables and purge their deletion vectors now, however few rows have changed.")
+
+    def maintain(self, topic: Topic) -> Maintained:
+        """Maintain a topic."""
+        return topic.maintain(full=self.full)
+
+
+@dataclass(frozen=True)
 class EraseFlags(Flags):
     """The options of ``erase``."""
 
@@ -275,6 +286,7 @@ JOB_FLAGS: Mapping[str, type[Flags]] = {
     "check": CheckFlags,
     "publish": PublishFlags,
     "clean": CleanFlags,
+    "maintain": MaintainFlags,
     "erase": EraseFlags,
     "verify": VerifyFlags,
     "compare": CompareFlags,
