@@ -16,7 +16,13 @@ from lakelog.latest.key_ranges import MAX_RANGES, find_ranges, list_key_fields
 from lakelog.latest.plans import Plan
 from lakelog.log import bronze
 from lakelog.metadata.log_rows import RECORD_COLUMNS
-from lakelog.model.limits import BROADCAST_MAX_BYTES, BROADCAST_MAX_ROWS, SHORT_KEY_BYTES, SINGLE_TASK_MAX_RECORDS
+from lakelog.model.limits import (
+    BROADCAST_MAX_BYTES,
+    BROADCAST_MAX_ROWS,
+    SHORT_KEY_BYTES,
+    SINGLE_TASK_MAX_RECORDS,
+    weigh_records,
+)
 from lakelog.model.records import Types, build_size_sql, sum_header_bytes
 from lakelog.model.spark_functions import F
 from lakelog.model.topic_log import TopicLog
@@ -39,12 +45,19 @@ class RankedRange:
             ``before`` them. For a large range under the ``offset`` strategy, only the winners.
         size: An upper bound on the number of records.
         records: All records, if ``rows`` has only the winners.
+        estimated_bytes: An estimate of their size, or 0.
     """
 
     types: Types
     rows: DataFrame
     size: int
     records: DataFrame | None = None
+    estimated_bytes: int = 0
+
+    @property
+    def fits_one_task(self) -> bool:
+        """Whether the records are few and small enough to be ranked and written without a shuffle."""
+        return weigh_records(self.size, self.estimated_bytes) <= SINGLE_TASK_MAX_RECORDS
 
     def is_winner(self) -> Column:
         """Build the condition that a row wins its key within the range."""
@@ -78,7 +91,7 @@ class RankedRange:
     @property
     def shuffles_little(self) -> bool:
         """Whether the rows are in one task, and join the latest table without a shuffle of it."""
-        return self.size <= SINGLE_TASK_MAX_RECORDS and self.octets["key"] <= BROADCAST_MAX_BYTES
+        return self.fits_one_task and self.octets["key"] <= BROADCAST_MAX_BYTES
 
     @property
     def has_short_keys(self) -> bool:
@@ -111,20 +124,23 @@ class RankedRange:
             return self.rows.filter(self.is_winner()).agg(F.count("*").alias("winners"), *totals, *fields).collect()[0]
 
 
-def rank_range(log: TopicLog, start: Mapping[int, int], ends: Mapping[int, int], at: int) -> RankedRange:
+def rank_range(
+    log: TopicLog, start: Mapping[int, int], ends: Mapping[int, int], at: int, *, octets: int = 0
+) -> RankedRange:
     """Rank the records from ``start`` to ``ends`` (exclusive) at log version ``at``, by (partition, key).
 
-    Cost: the range is read once and cached. Up to 100,000 records are sorted in one task. Larger ranges take an
-    aggregation and a semi-join under the ``offset`` strategy, or a shuffle and sort under the others.
+    Cost: the range is read once and cached. Up to 100,000 records are sorted in one task, or fewer if ``octets`` says
+    that they are wide. Larger ranges take an aggregation and a semi-join under the ``offset`` strategy, or a shuffle
+    and sort under the others.
     """
     size = sum(end - start[index] for index, end in ends.items())
     rows = read_with_versions(log, start, ends, at)
-    if not plans.choose(log, Plan.RANK_BY_SHUFFLE, if_cheaper=size > SINGLE_TASK_MAX_RECORDS):
+    if not plans.choose(log, Plan.RANK_BY_SHUFFLE, if_cheaper=weigh_records(size, octets) > SINGLE_TASK_MAX_RECORDS):
         with small_statement(log.spark, size), plan_once(log.spark):
             return RankedRange(log.types, frames.checkpoint_lazily(add_ranks(log, rows.coalesce(1))), size)
     if log.rule.versioned:
         ranked = add_ranks(log, rows.withColumn(KEY_HASH, F.xxhash64("key")), KEY_HASH).drop(KEY_HASH)
-        return RankedRange(log.types, frames.checkpoint_lazily(ranked, ordered=False), size)
+        return RankedRange(log.types, frames.checkpoint_lazily(ranked, ordered=False), size, estimated_bytes=octets)
     records = frames.checkpoint_lazily(rows, ordered=False)
     last = (
         records.filter("key IS NOT NULL")
@@ -135,7 +151,9 @@ def rank_range(log: TopicLog, start: Mapping[int, int], ends: Mapping[int, int],
     last = joins.hint_batch(last, can_broadcast=size <= BROADCAST_MAX_ROWS)
     winners = records.join(last, ["partition", "offset"], "left_semi")
     ranked = winners.select("*", F.col("offset").alias("rank"), F.col("offset").alias("best"))
-    return RankedRange(log.types, frames.checkpoint_lazily(ranked, ordered=False), size, records)
+    return RankedRange(
+        log.types, frames.checkpoint_lazily(ranked, ordered=False), size, records, estimated_bytes=octets
+    )
 
 
 def read_with_versions(log: TopicLog, start: Mapping[int, int], ends: Mapping[int, int], at: int) -> DataFrame:

@@ -159,7 +159,8 @@ def plan_merge(
     ends = {index: position.end for index, position in positions.items()}
     if ends == state.next:
         return MergePlan(end, ends)
-    pending = upsert.prepare_upsert(log, state, positions, bronze_version=end.version, now=now)
+    octets = end.estimate_bytes(state.next, ends)
+    pending = upsert.prepare_upsert(log, state, positions, bronze_version=end.version, now=now, octets=octets)
     return _build_checked_plan(log, end, pending)
 
 

@@ -24,7 +24,6 @@ from lakelog.latest.initial_load import (
     compute_initial_changes,
     count_initial_files,
     is_divided_by_key,
-    is_large_range,
 )
 from lakelog.latest.offset_filters import build_bitmap_filter, build_offset_filter
 from lakelog.latest.plans import Plan, Written
@@ -128,12 +127,19 @@ class Comparison(NamedTuple):
 
 
 def prepare_upsert(
-    log: TopicLog, state: Progress, positions: Mapping[int, LogPosition], *, bronze_version: int, now: int
+    log: TopicLog,
+    state: Progress,
+    positions: Mapping[int, LogPosition],
+    *,
+    bronze_version: int,
+    now: int,
+    octets: int = 0,
 ) -> PendingCommit:
     """Compute the commit that merges the log up to ``positions`` into the latest table.
 
     The log is read at ``bronze_version``, and the latest table at the version in ``state``. The commit succeeds only if
-    all control rows still match ``state``; every merge, rebuild and restore changes them.
+    all control rows still match ``state``; every merge, rebuild and restore changes them. ``octets``
+    estimates the size of the records, so that wide ones are not left to a single task.
 
     Raises:
         Damaged: The latest table has duplicates of a merged key.
@@ -145,7 +151,7 @@ def prepare_upsert(
     ends = {index: position.end for index, position in positions.items()}
     reader = open_table(log.spark, log.silver)
     ranked, compared, rows = plans.run_with_fallback(
-        log, partial(_compare_range, log, reader, state, ends, bronze_version)
+        log, partial(_compare_range, log, reader, state, ends, bronze_version, octets)
     )
     step = MergeStep(state.next, ends, compared.counts, compared.late_after_delete)
     winners = PendingChanges(compared.changes, step, state.version, positions)
@@ -167,11 +173,12 @@ def prepare_upsert(
 
 
 def _compare_range(
-    log: TopicLog, reader: TableReader, state: Progress, ends: Mapping[int, int], bronze_version: int
+    log: TopicLog, reader: TableReader, state: Progress, ends: Mapping[int, int], bronze_version: int, octets: int
 ) -> Comparison:
     """Compare the unmerged records up to ``ends`` with the latest table, by the plan that suits their sizes."""
     records = sum(ends.values()) - sum(state.next.values())
-    is_small = plans.choose(log, Plan.COMPARE_IN_ONE_TASK, if_cheaper=lambda: small_merge.is_small(reader, records))
+    weight = limits.weigh_records(records, octets)
+    is_small = plans.choose(log, Plan.COMPARE_IN_ONE_TASK, if_cheaper=lambda: small_merge.is_small(reader, weight))
     LOGGER.debug("%s: merging with the plan for a %s table", log.name, "small" if is_small else "large")
     if is_small:
         table_bytes = reader.size()
@@ -179,11 +186,11 @@ def _compare_range(
         with small_statement(log.spark, rows):
             ranked, compared = small_merge.compare(log, state, ends, bronze_version, table_bytes=table_bytes)
         return Comparison(ranked, compared, rows)
-    if state.empty and plans.choose(log, Plan.RANK_REPEATED_KEYS, if_cheaper=is_large_range(state.next, ends)):
+    if state.empty and plans.choose(log, Plan.RANK_REPEATED_KEYS, if_cheaper=weight > limits.SINGLE_TASK_MAX_RECORDS):
         compared = compute_initial_changes(log, state.next, ends, bronze_version)
         return Comparison(None, replace(compared, is_divided_by_key=is_divided_by_key(log, compared)))
     plans.record(Plan.COMPARE_BY_JOINS)
-    ranked = rank_range(log, state.next, ends, bronze_version)
+    ranked = rank_range(log, state.next, ends, bronze_version, octets=octets)
     return Comparison(ranked, compare(log, ranked, None if state.empty else state.version))
 
 
@@ -462,7 +469,7 @@ class Upsert:
         if self.compared.is_divided_by_key:
             conf = conf | build_scan_conf(log)
             options = {"maxRecordsPerFile": str(math.ceil(self.compared.size / files))}
-        with plan_once(log.spark, self.ranked is not None and self.ranked.size <= limits.SINGLE_TASK_MAX_RECORDS):
+        with plan_once(log.spark, self.ranked is not None and self.ranked.fits_one_task):
             return tables.replace(
                 self._sort_and_add_progress(rows, files),
                 self.log.silver,

@@ -29,7 +29,7 @@ from lakelog.metadata.commit_metadata import build_metadata
 from lakelog.metadata.log_rows import RECORD_COLUMNS, build_control_frame, build_control_row, build_log_schema, open_log
 from lakelog.metadata.tail import LOG_END, LogEnd, read_log_end
 from lakelog.model.arguments import require_partition
-from lakelog.model.limits import SINGLE_TASK_MAX_RECORDS
+from lakelog.model.limits import SINGLE_TASK_MAX_RECORDS, weigh_records
 from lakelog.model.log_state import PartitionState
 from lakelog.model.merge_steps import BatchEnd
 from lakelog.model.mirroring import require_mirror_source
@@ -281,7 +281,8 @@ def _build_rows(
     records = numbered.select(*[generated[name].alias(name) if name in generated else F.col(name) for name in names])
     control = plan.control_rows
     rows = records.unionAll(build_control_frame(log.spark, log.types, control, now))
-    return rows.coalesce(1) if batch.records <= SINGLE_TASK_MAX_RECORDS else rows, batch.records + len(control)
+    weight = weigh_records(batch.records, sum(share.octets for share in batch.shares.values()))
+    return rows.coalesce(1) if weight <= SINGLE_TASK_MAX_RECORDS else rows, batch.records + len(control)
 
 
 def _assign_offsets(

@@ -86,6 +86,13 @@ class LogEnd:
         """Return, for each partition, the offset below which tombstones may have been removed."""
         return {index: tail.state.deletes_from for index, tail in sorted(self.tails.items())}
 
+    def estimate_bytes(self, starts: Mapping[int, int], ends: Mapping[int, int]) -> int:
+        """Estimate the size of a range of records from the average in each partition's last segment."""
+        return sum(
+            (ends[index] - starts[index]) * tail.octets // max(1, tail.end - tail.segment)
+            for index, tail in self.tails.items()
+        )
+
     def ends(self) -> dict[int, int]:
         """Return the log end offset of each partition, from its tail if known, otherwise from commit metadata."""
         return self.committed_ends | {index: tail.end for index, tail in sorted(self.tails.items())}

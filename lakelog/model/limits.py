@@ -15,6 +15,8 @@ REWRITTEN_TABLE_BYTES = 1 << 20
 
 # Up to this many records are written or ranked by a single task, without a shuffle.
 SINGLE_TASK_MAX_RECORDS = 100_000
+# Wider records count as several, one for each so many bytes. See `weigh_records`.
+RECORD_BYTES = 320
 # The cleaner writes segments up to this total size in a single task, one file per segment.
 SINGLE_TASK_MAX_BYTES = 8 << 20
 
@@ -32,6 +34,11 @@ BROADCAST_MAX_BYTES = 64 << 20
 # A run tunes Java for a brief process up to this much work, in bytes of Parquet; see job/running/workload.py.
 # The optimizing compiler pays for itself from about 1.5 million new rows of seven columns.
 BRIEF_MAX_BYTES = 64 << 20
+
+
+def weigh_records(records: int, octets: int) -> int:
+    """Return how many ordinary records are as much work as these, to compare with a limit on records."""
+    return max(records, octets // RECORD_BYTES)
 
 
 def estimate_rows(records: int, *, table_rows: int, table_bytes: int) -> int | None:

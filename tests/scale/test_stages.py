@@ -7,7 +7,9 @@ import contextlib
 import pytest
 
 from lakelog import Lake
-from lakelog.latest import layout
+from lakelog.latest import fold, layout
+from lakelog.log import bronze
+from lakelog.model import limits
 from lakelog.publishing import changes
 from tests.scale.metrics import record_stages
 from tests.scale.sizes import CLUSTER_CONF, TASKS, lower_limits
@@ -103,3 +105,17 @@ def test_every_operation_uses_many_tasks(topic, serverless):
     assert dict(topic.latest().groupBy("batch").count().collect()) == {1: ROWS // 2, 2: ROWS}
     assert topic.read().count() == ROWS + ROWS // 2
     stages.require_spread("append", "merge", "publish", "restore", "clean")
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("partitions", [1])
+def test_few_wide_records_are_appended_and_merged_by_many_tasks(topic, monkeypatch):
+    topic.append(build_batch(topic, 1))
+    topic.merge()
+    monkeypatch.setattr(limits, "RECORD_BYTES", 1)
+    for module in (bronze, fold, limits):
+        monkeypatch.setattr(module, "SINGLE_TASK_MAX_RECORDS", 2 * ROWS)
+    stages = Stages(topic.spark.sparkContext)
+    stages.measure(topic.append, build_batch(topic, 2))
+    assert stages.measure(topic.merge).updated == ROWS
+    stages.require_spread("append", "merge")
