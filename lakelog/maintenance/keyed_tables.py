@@ -3,11 +3,10 @@
 from __future__ import annotations
 
 from abc import ABC, abstractmethod
-from functools import cached_property
-from typing import TYPE_CHECKING
 
 from lakelog.maintenance import clustering, small_files
 from lakelog.maintenance.clustering import Rewrite
+from lakelog.maintenance.facts import RECENT_COMMITS, TableFacts
 from lakelog.model.config import PUBLISHED_LAYOUT
 from lakelog.model.names import TableRef
 from lakelog.model.targets import HISTORY
@@ -15,11 +14,9 @@ from lakelog.model.topic_log import TopicLog
 from lakelog.publishing import owner_layout
 from lakelog.publishing.definition import Definition
 from lakelog.publishing.owner_layout import ZOrder
-from lakelog.storage import history, tables
+from lakelog.storage import history
 from lakelog.storage.catalog import DELETION_VECTORS
-
-if TYPE_CHECKING:
-    from pyspark.sql import Row
+from lakelog.storage.reader import open_table
 
 
 class KeyedTable(ABC):
@@ -32,21 +29,17 @@ class KeyedTable(ABC):
         self.log = log
         self.table = table
         self.name = name
-
-    @cached_property
-    def detail(self) -> Row:
-        """The result of DESCRIBE DETAIL before maintenance."""
-        return tables.read_detail(self.log.spark, self.table)
+        self.facts = TableFacts(log.spark, table)
 
     @property
     def may_hide_rows(self) -> bool:
         """Whether the table can have deletion vectors. Those that it has stay when they are turned off."""
-        return "deletionVectors" in (self.detail["tableFeatures"] or [])
+        return "deletionVectors" in (self.facts.detail["tableFeatures"] or [])
 
     @property
     def layout(self) -> str:
         """Name the choices on which the sizes and the order of the files depend."""
-        has_vectors = self.detail["properties"].get(DELETION_VECTORS, "").lower() == "true"
+        has_vectors = self.facts.detail["properties"].get(DELETION_VECTORS, "").lower() == "true"
         return "vectors" if has_vectors else "rewrites"
 
     def find_z_order(self, known: ZOrder | None) -> ZOrder | None:
@@ -70,13 +63,13 @@ class LatestTable(KeyedTable):
 
     def sort(self, z_order: ZOrder | None, *, force: bool = False) -> Rewrite:
         """Sort the files by key. If an external overwrite removed the partitioning, only compact them."""
-        if list(self.detail["partitionColumns"]) != ["bucket"]:
+        if list(self.facts.detail["partitionColumns"]) != ["bucket"]:
             return Rewrite(*history.optimize(self.log.spark, self.table))
         return clustering.cluster_latest_table(self.log, force=force)
 
     def combine(self) -> tuple[int, int]:
         """Combine small files within each bucket."""
-        return small_files.combine_ordered(self.log, self.table)
+        return small_files.combine_ordered(self.facts)
 
 
 class PublishedTable(KeyedTable):
@@ -89,11 +82,13 @@ class PublishedTable(KeyedTable):
     @property
     def layout(self) -> str:
         """Add the table's identity and ``publish.layout`` to the name."""
-        return f"{super().layout} {self.log.config.text(PUBLISHED_LAYOUT)} {self.detail['id']}"
+        return f"{super().layout} {self.log.config.text(PUBLISHED_LAYOUT)} {self.facts.detail['id']}"
 
     def find_z_order(self, known: ZOrder | None) -> ZOrder | None:
         """Look in the table's history first, because the owner may have chosen other columns since."""
-        found = owner_layout.find_z_order(self.log.spark, self.table)
+        found = owner_layout.find_z_order(self.facts.commits)
+        if found is None and len(self.facts.commits) == RECENT_COMMITS:
+            found = owner_layout.find_z_order(open_table(self.log.spark, self.table).history(owner_layout.MAX_COMMITS))
         return known if found is None else found
 
     def sort(self, z_order: ZOrder | None, *, force: bool = False) -> Rewrite:
@@ -103,4 +98,4 @@ class PublishedTable(KeyedTable):
 
     def combine(self) -> tuple[int, int]:
         """Combine small files within each partition."""
-        return small_files.combine_ordered(self.log, self.table, self.log.target)
+        return small_files.combine_published(self.log, self.facts)

@@ -16,7 +16,8 @@ from lakelog.errors import CATALOG_RESTRICTED, Conflict, Damaged, InvalidRequest
 from lakelog.latest import silver
 from lakelog.latest.erasure import erased
 from lakelog.log.tokens import TOKEN_PARTITION
-from lakelog.maintenance import small_files
+from lakelog.maintenance import small_files, vacuuming
+from lakelog.maintenance.facts import TableFacts
 from lakelog.maintenance.keyed_tables import LatestTable, PublishedTable
 from lakelog.maintenance.ledger_trimming import trim_ledger
 from lakelog.maintenance.rewrites import Rewrites
@@ -61,38 +62,49 @@ RECORD_FILE = re.compile(r"/partition(=|%3D)\d+/segment(=|%3D)\d+/[^/]+$")
 COPY_GRACE_MS = 3_600_000
 
 
-def maintain(log: TopicLog, end: LogEnd, expired: Sequence[str], *, now: int, full: bool = False) -> Maintained:
-    """Run the steps of `Topic.maintain` that follow snapshot expiry. Each step is idempotent."""
+def maintain(
+    log: TopicLog, end: LogEnd, expired: Sequence[str], *, now: int, full: bool = False, is_vacuum_due: bool = True
+) -> Maintained:
+    """Run the steps of `Topic.maintain` that follow snapshot expiry. Each step is idempotent.
+
+    Unless ``is_vacuum_due``, only the tables that cannot wait are vacuumed. See `vacuuming`.
+    """
+    bronze = TableFacts(log.spark, log.table)
     compacted: dict[str, tuple[int, int]] = {}
     skipped: list[str] = []
     with skip_if_restricted(skipped):
-        compacted["bronze"] = _maintain_log(log, end, full=full)
-    published = list_owned(log)
+        compacted["bronze"] = _maintain_log(log, bronze, end, full=full)
+    latest = LatestTable(log)
+    published = [PublishedTable(aimed, table) for aimed, table in list_owned(log)]
     rewrites = Rewrites(log, now=now, full=full)
-    rewrites.run([LatestTable(log), *(PublishedTable(aimed, table) for aimed, table in published)])
+    rewrites.run([latest, *published])
     compacted |= rewrites.files
     skipped += rewrites.skipped
     promoted = promote(log, now=now)
     retention.apply_retention(log, log.config, now=now)
     with skip_if_restricted(skipped), contextlib.suppress(Conflict):
-        _shorten_busy_history(log, end, [table for _, table in published])
+        _shorten_busy_history(log, end, [one.table for one in published])
     dropped = drop_unused_copies(log)
-    topic_tables = [log.table, log.silver]
+    own = [bronze, latest.facts]
     vacuumed = []
     if (table_properties.read(log.spark, log.quarantine) or {}).get(IDENTITY) == log.uuid:
-        topic_tables.append(log.quarantine)
-    for table in topic_tables:
+        own.append(TableFacts(log.spark, log.quarantine))
+    for facts in own:
         with skip_if_restricted(skipped):
-            history.vacuum(log.spark, table, user_metadata=_build_commit_metadata(end) if table == log.table else None)
-            vacuumed.append(str(table))
-    for aimed, table in published:
+            if is_vacuum_due or not vacuuming.can_wait(facts):
+                metadata = _build_commit_metadata(end) if facts is bronze else None
+                history.vacuum(log.spark, facts.table, user_metadata=metadata)
+                vacuumed.append(str(facts.table))
+    for one in published:
         with skip_if_restricted(skipped):
-            vacuum_published(log.spark, table)
-            vacuumed.append(str(table))
-        renew_cursor(aimed, table)
+            if is_vacuum_due or not vacuuming.can_wait(one.facts):
+                vacuum_published(log.spark, one.table)
+                vacuumed.append(str(one.table))
+        renew_cursor(one.log, one.table)
     with skip_if_restricted(skipped):
         compacted |= _compact_system_tables(log)
-        _vacuum_runs(log)
+        if is_vacuum_due or end.version >= BUSY_RUNS_VERSION:
+            _vacuum_runs(log)
     trim_ledger(log, now=now)
     files = {name: (removed, added) for name, (removed, added) in compacted.items() if removed}
     return Maintained(log.name, files, list(expired), promoted, dropped, vacuumed, skipped)
@@ -114,17 +126,19 @@ def _build_commit_metadata(end: LogEnd) -> str:
     return build_metadata("maintain", checked=end.version, ends=end.ends())
 
 
-def _maintain_log(log: TopicLog, end: LogEnd, *, full: bool) -> tuple[int, int]:
+def _maintain_log(log: TopicLog, facts: TableFacts, end: LogEnd, *, full: bool) -> tuple[int, int]:
     """Combine the log's small files. If it is tiny, or with ``full``, compact its closed segments whole."""
-    if full or open_table(log.spark, log.table).size() <= limits.REWRITTEN_TABLE_BYTES:
+    if full or facts.size <= limits.REWRITTEN_TABLE_BYTES:
         return _optimize_log(log, end, closed=True)
     try:
-        removed, added = small_files.combine_records(log, end)
+        removed, added = small_files.combine_records(facts, end)
     except InvalidRequest as error:
         if error.name != CATALOG_RESTRICTED:
             raise
         # The platform rejects the size limit. A closed segment is then rewritten once, whatever its size.
         return _optimize_log(log, end, closed=True)
+    if facts.files < MIN_FILES_TO_COMPACT:
+        return removed, added
     control_removed, control_added = _optimize_log(log, end, closed=False)
     return removed + control_removed, added + control_added
 

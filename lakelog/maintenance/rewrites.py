@@ -63,7 +63,7 @@ class Rewrites:
         updated = dict(stored)
         for table in keyed_tables:
             with skip_if_restricted(self.skipped):
-                if table.detail["sizeInBytes"] <= limits.REWRITTEN_TABLE_BYTES:
+                if table.facts.size <= limits.REWRITTEN_TABLE_BYTES:
                     self._maintain_tiny(table)
                 else:
                     updated[table.name] = self._maintain(table, stored.get(table.name) or self._first_baseline)
@@ -93,7 +93,7 @@ class Rewrites:
         if z_order is not None:
             baseline = baseline._replace(z_order=z_order.columns, z_order_bytes=z_order.file_bytes)
         if not baseline.layout:
-            baseline = baseline._replace(layout=table.layout, files=table.detail["numFiles"])
+            baseline = baseline._replace(layout=table.layout, files=table.facts.files)
         offsets = baselines.list_offsets(self._progress)
         is_due = self.full or _has_lost_layout(table, baseline, offsets)
         if not is_due and self._may_have_changed(table, baseline, sum(offsets)):
@@ -175,7 +175,7 @@ def _has_lost_layout(table: KeyedTable, baseline: Baseline, offsets: Sequence[in
     """Return whether the baseline no longer says how the table is laid out."""
     return (
         table.layout != baseline.layout
-        or table.detail["numFiles"] > 2 * baseline.files + MAX_EXTRA_FILES
+        or table.facts.files > 2 * baseline.files + MAX_EXTRA_FILES
         or len(offsets) != len(baseline.offsets)
         or sum(offsets) < sum(baseline.offsets)
     )

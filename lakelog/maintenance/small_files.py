@@ -14,18 +14,16 @@ from typing import TYPE_CHECKING, Any
 from lakelog.errors import Conflict
 from lakelog.latest.layout import KEEP_ORDER_CONF, MAX_FILE_BYTES
 from lakelog.maintenance.clustering import MAX_DELETED_FRACTION
+from lakelog.maintenance.facts import TableFacts
 from lakelog.metadata.commit_metadata import build_metadata
 from lakelog.metadata.tail import LogEnd
 from lakelog.model.config import PUBLISHED_LAYOUT
-from lakelog.model.names import TableRef
-from lakelog.model.targets import Target
 from lakelog.model.topic_log import TopicLog
 from lakelog.publishing.ownership import list_owned
 from lakelog.quality import quarantine
-from lakelog.storage import history, tables
+from lakelog.storage import history
 from lakelog.storage.catalog import build_restricted_error, skip_if_restricted
 from lakelog.storage.file_changes import FileChanges
-from lakelog.storage.reader import open_table
 from lakelog.storage.session import get_conf
 from lakelog.storage.statement import override_conf
 
@@ -34,7 +32,6 @@ if TYPE_CHECKING:
 
 # Files are combined once the commits since the last OPTIMIZE have added this many small ones.
 MIN_SMALL_FILES = 16
-RECENT_COMMITS = 100
 # A file is small below half of the table's average, within these bounds. Combined files grow to four times that limit.
 MIN_LIMIT = 64 << 10
 MAX_LIMIT = MAX_FILE_BYTES // 4
@@ -52,8 +49,8 @@ def combine_small_files(log: TopicLog, end: LogEnd) -> dict[str, tuple[int, int]
     A table is left for the next time after a conflict with another writer, or if the platform rejects the limit.
     """
     steps: dict[str, Callable[[], tuple[int, int]]] = {
-        "bronze": lambda: combine_records(log, end),
-        "silver": lambda: combine_ordered(log, log.silver),
+        "bronze": lambda: combine_records(TableFacts(log.spark, log.table), end),
+        "silver": lambda: combine_ordered(TableFacts(log.spark, log.silver)),
         "quarantine": lambda: combine_quarantined(log),
     }
     combined = {}
@@ -62,30 +59,36 @@ def combine_small_files(log: TopicLog, end: LogEnd) -> dict[str, tuple[int, int]
             combined[name] = step()
     for aimed, table in list_owned(log):
         with contextlib.suppress(Conflict), skip_if_restricted([]):
-            combined[aimed.target.directory] = combine_ordered(log, table, aimed.target)
+            combined[aimed.target.directory] = combine_published(log, TableFacts(log.spark, table))
     return {name: files for name, files in combined.items() if files[0]}
 
 
-def combine_records(log: TopicLog, end: LogEnd) -> tuple[int, int]:
+def combine_records(facts: TableFacts, end: LogEnd) -> tuple[int, int]:
     """Combine small files within each of the log's segments."""
     metadata = build_metadata("maintain", checked=end.version, ends=end.ends())
-    return _combine(log.spark, log.table, lowest=MIN_UNORDERED_LIMIT, where=RECORD_SEGMENTS, metadata=metadata)
+    return _combine(facts, lowest=MIN_UNORDERED_LIMIT, where=RECORD_SEGMENTS, metadata=metadata)
 
 
 def combine_quarantined(log: TopicLog) -> tuple[int, int]:
     """Combine the small files of the quarantine, if the topic has one."""
-    return _combine(log.spark, log.quarantine, lowest=MIN_UNORDERED_LIMIT) if quarantine.exists(log) else (0, 0)
+    if not quarantine.exists(log):
+        return 0, 0
+    return _combine(TableFacts(log.spark, log.quarantine), lowest=MIN_UNORDERED_LIMIT)
 
 
-def combine_ordered(log: TopicLog, table: TableRef, target: Target | None = None) -> tuple[int, int]:
-    """Combine the small files of the latest table, or of the published table of a ``target``."""
-    is_kept = target is not None and log.config.text(PUBLISHED_LAYOUT) == "keep"
-    return _combine(log.spark, table, lowest=MIN_LIMIT, highest=MAX_KEPT_LIMIT if is_kept else MAX_LIMIT)
+def combine_ordered(facts: TableFacts) -> tuple[int, int]:
+    """Combine the small files of a table whose other files are sorted."""
+    return _combine(facts, lowest=MIN_LIMIT)
+
+
+def combine_published(log: TopicLog, facts: TableFacts) -> tuple[int, int]:
+    """Combine the small files of one of a topic's published tables."""
+    is_kept = log.config.text(PUBLISHED_LAYOUT) == "keep"
+    return _combine(facts, lowest=MIN_LIMIT, highest=MAX_KEPT_LIMIT if is_kept else MAX_LIMIT)
 
 
 def _combine(
-    spark: SparkSession,
-    table: TableRef,
+    facts: TableFacts,
     *,
     lowest: int,
     highest: int = MAX_LIMIT,
@@ -98,13 +101,11 @@ def _combine(
         Conflict: Another writer changed the same files.
         InvalidRequest: The platform rejects the size limit or the statement (CATALOG_RESTRICTED).
     """
-    commits = open_table(spark, table).history(RECENT_COMMITS)
-    if not has_many_small_files(commits, highest):
+    spark = facts.spark
+    table = facts.table
+    if not has_many_small_files(facts.commits, highest) or facts.files < MIN_SMALL_FILES:
         return 0, 0
-    detail = tables.read_detail(spark, table)
-    if detail["numFiles"] < MIN_SMALL_FILES:
-        return 0, 0
-    limit = min(max(detail["sizeInBytes"] // detail["numFiles"] // 2, lowest), highest)
+    limit = min(max(facts.size // facts.files // 2, lowest), highest)
     with limit_file_sizes(spark, limit) as is_limited:
         if not is_limited:
             raise build_restricted_error(

@@ -7,17 +7,14 @@ from __future__ import annotations
 
 import json
 import math
-from typing import TYPE_CHECKING, NamedTuple
+from collections.abc import Iterable
+from typing import Any, NamedTuple
 
 from lakelog.model.mapping import find_references
-from lakelog.model.names import TableRef, quote_identifier
+from lakelog.model.names import quote_identifier
 from lakelog.publishing.definition import Definition
 from lakelog.storage import history
 from lakelog.storage.file_changes import FileChanges
-from lakelog.storage.reader import open_table
-
-if TYPE_CHECKING:
-    from pyspark.sql import SparkSession
 
 # How many commits are searched for a Z-order.
 MAX_COMMITS = 10_000
@@ -39,10 +36,10 @@ class ZOrder(NamedTuple):
     changed_files: float = math.inf
 
 
-def find_z_order(spark: SparkSession, table: TableRef) -> ZOrder | None:
-    """Return the last Z-order in a table's history."""
+def find_z_order(commits: Iterable[Any]) -> ZOrder | None:
+    """Return the last Z-order among a table's commits, which are ordered newest first."""
     changed_files = 0
-    for commit in open_table(spark, table).history(MAX_COMMITS):
+    for commit in commits:
         changes = FileChanges.of(commit)
         if names := json.loads((commit["operationParameters"] or {}).get("zOrderBy") or "[]"):
             return ZOrder(names, changes.added_bytes // changes.added if changes.added > 1 else 0, changed_files)

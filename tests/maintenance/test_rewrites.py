@@ -2,16 +2,17 @@
 
 import json
 from pathlib import Path
+from types import SimpleNamespace
 from urllib.parse import urlsplit
 
 import pytest
 from pyarrow import parquet
 
 from lakelog.latest import layout
-from lakelog.maintenance import baselines, small_files
+from lakelog.maintenance import baselines, facts, small_files, vacuuming
 from lakelog.maintenance.baselines import Baseline
 from lakelog.model.config import ALL_VECTORS
-from lakelog.publishing import owner_layout, target
+from lakelog.publishing import target
 from lakelog.storage import history, table_properties
 from lakelog.storage.file_changes import FileChanges
 from tests.serverless import simulate_serverless
@@ -70,6 +71,23 @@ def test_invalid_baselines_count_as_missing(text):
 def test_a_baseline_is_read_as_it_was_stored():
     baseline = Baseline([3, 4], counted=7, purged_at=5, files=2, layout="vectors", z_order=["day"], z_order_bytes=9)
     assert baselines.parse({baselines.PROPERTY: json.dumps({"silver": baseline._asdict()})}) == {"silver": baseline}
+
+
+@pytest.mark.parametrize(
+    ("commits", "retention", "expected"),
+    [
+        (build_merges(0, 9, size=10**7), None, True),
+        (build_merges(0, 10, size=10**7), None, False),
+        ([build_commit(10, "VACUUM END"), *build_merges(0, 10, size=10**7)], "interval 30 days", True),
+        ([build_commit(1, "WRITE", numFiles=9, numOutputBytes=10**9)], None, True),
+        ([build_commit(1, "WRITE", numFiles=9, numRemovedFiles=9, numOutputBytes=10**9)], None, False),
+        (build_merges(0, 1), "interval 6 days", False),
+        (build_merges(0, facts.RECENT_COMMITS), None, False),
+    ],
+)
+def test_a_vacuum_waits_unless_old_files_would_pile_up(commits, retention, expected):
+    table = SimpleNamespace(commits=commits, size=10**9, detail={"properties": {vacuuming.RETENTION: retention}})
+    assert vacuuming.can_wait(table) == expected
 
 
 @pytest.fixture
@@ -198,7 +216,7 @@ def test_a_z_order_outlasts_the_history_that_shows_it(lake, monkeypatch, large_t
     table = target.locate(topic.log)
     history.optimize(topic.spark, table, z_order=["note"], conf={history.MAX_FILE_SIZE: "40000"})
     assert topic.maintain().files == {}
-    monkeypatch.setattr(owner_layout, "MAX_COMMITS", 1)
+    monkeypatch.setattr(facts, "RECENT_COMMITS", 1)
     change(topic, 1, range(0, ROWS, 3))
     assert "published" in topic.maintain().files
     commits = topic.spark.sql(f"DESCRIBE HISTORY {table.sql()}").filter("operation = 'OPTIMIZE'").collect()

@@ -6,9 +6,9 @@ import pytest
 from deltalake import DeltaTable
 
 from lakelog import Refused
-from lakelog.maintenance import small_files
+from lakelog.maintenance import facts, small_files
 from lakelog.maintenance.keyed_tables import PublishedTable
-from lakelog.publishing import owner_layout, target
+from lakelog.publishing import target
 from lakelog.storage import history
 from tests.printed import run_printed
 from tests.publishing.tables import create_customers, create_published, get_name, put, read_published
@@ -63,7 +63,7 @@ def test_an_adopted_table_keeps_its_layout(lake, spark, tmp_path, monkeypatch):
     assert is_ordered_by_day(path) and count_files(path) == files
     assert topic.publish().version is None
 
-    monkeypatch.setattr(owner_layout, "MAX_COMMITS", 1)
+    monkeypatch.setattr(facts, "RECENT_COMMITS", 1)
     monkeypatch.setattr(small_files, "MIN_SMALL_FILES", 3)
     monkeypatch.setattr(small_files, "MIN_LIMIT", 0)
     for number in range(3):

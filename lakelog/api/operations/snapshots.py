@@ -162,13 +162,15 @@ def compact_bookkeeping(context: TopicContext) -> Maintained:
     return replace(result, files=files)
 
 
-def maintain_topic(context: TopicContext, *, full: bool = False) -> Maintained:
+def maintain_topic(context: TopicContext, *, full: bool = False, is_vacuum_due: bool = True) -> Maintained:
     """Expire snapshots, compact small files and vacuum the topic's tables. Readers and writers are not blocked."""
     end = context.prepare_write()
     expired_names = [snapshot.name or snapshot.id for snapshot in expire_snapshots(context, dry_run=False)]
     discarded = expire_quarantined(context)
     save_reconstructed_limits(context.log, end, list_lineage(context.log, context.properties))
-    result = maintain.maintain(context.log, end, expired_names, now=context.clock(), full=full)
+    result = maintain.maintain(
+        context.log, end, expired_names, now=context.clock(), full=full, is_vacuum_due=is_vacuum_due
+    )
     erasures = completion.finish_due(context.log, context.properties, now=context.clock())
     result = replace(result, erasures=erasures, expired_records=discarded)
     LOGGER.info("%s: maintained, expired %s, promoted %s", context.name, result.expired, result.promoted)

@@ -39,6 +39,7 @@ class Schedule(TypedDict, total=False):
     sources: str | None
     idle_until: int
     maintained_at: int
+    vacuumed_at: int
     compared_at: int
     compacted_version: int
     cleaning: dict[str, Any]
@@ -145,8 +146,8 @@ class Run(Result):
         lease: The lease number, or None if the run did not get a lease.
         config: The lakelog.toml that was read. None if there was none or the run could not start.
         schedule: What the next run needs to tell cheaply which steps are due: ``sources`` (a digest of their state),
-            ``idle_until``, ``maintained_at``, ``compared_at`` (all in epoch milliseconds), ``compacted_version``
-            and ``cleaning`` (what the clean step read).
+            ``idle_until``, ``maintained_at``, ``vacuumed_at``, ``compared_at`` (all in epoch milliseconds),
+            ``compacted_version`` and ``cleaning`` (what the clean step read).
         published: The lag of the published table afterwards, with the fields of `PublishedStatus`, if there is one.
         history: The same for the history table.
         backlog: What each source still had to load afterwards: its ``source``, the ``unit`` and the ``count``. A

@@ -1,0 +1,39 @@
+"""Decide whether a run's maintenance vacuums a table.
+
+VACUUM lists all files of a table, and takes several Spark jobs even if it deletes none. Runs therefore vacuum once a
+week, and in between only the tables for which waiting would matter. An explicit ``maintain`` always vacuums, and so
+does the completion of an erasure.
+"""
+
+from __future__ import annotations
+
+from lakelog.maintenance.facts import RECENT_COMMITS, TableFacts
+from lakelog.model.durations import parse_delta_interval_ms
+from lakelog.storage.file_changes import FileChanges
+
+INTERVAL_MS = 7 * 86_400_000
+RETENTION = "delta.deletedFileRetentionDuration"
+# A table is vacuumed sooner if it has written this fraction of its size since, and at least so many bytes.
+WRITTEN_FRACTION = 0.1
+MIN_WRITTEN_BYTES = 64 << 20
+
+
+def can_wait(facts: TableFacts) -> bool:
+    """Return whether a table's VACUUM can wait for the weekly one.
+
+    It cannot if its owner keeps old files for less than a week, or if it writes so much that they would pile up.
+    """
+    if (parse_delta_interval_ms(facts.detail["properties"].get(RETENTION)) or INTERVAL_MS) < INTERVAL_MS:
+        return False
+    written = 0
+    for commit in facts.commits:
+        if commit["operation"].startswith("VACUUM"):
+            break
+        changes = FileChanges.of(commit)
+        # An append leaves no old file behind.
+        if changes.removed or commit["operation"] != "WRITE":
+            written += changes.added_bytes
+    else:
+        if len(facts.commits) == RECENT_COMMITS:
+            return False
+    return written < max(MIN_WRITTEN_BYTES, WRITTEN_FRACTION * facts.size)
