@@ -45,6 +45,7 @@ class Changes:
         ranges: Ranges that cover the values of each key column, if its type can have any.
         has_null: Whether any key has a NULL column.
         can_broadcast: Whether the rows are few and small enough for the driver's memory.
+        all_differ: Whether each row is known to differ from the published row of its key.
     """
 
     rows: DataFrame
@@ -54,6 +55,7 @@ class Changes:
     ranges: Mapping[str, Sequence[tuple[Any, Any]]]
     has_null: bool
     can_broadcast: bool = False
+    all_differ: bool = False
 
     @classmethod
     def compute(cls, log: TopicLog, rows: DataFrame, at_most: int | None = None) -> Changes:

@@ -28,11 +28,13 @@ class ZOrder(NamedTuple):
     Attributes:
         columns: Its columns, as the table's history names them.
         file_bytes: The average size of its files, or 0 if it wrote only one.
+        files: The number of its files, as far as the history tells.
         changed_files: The files that have changed since, as far as the history tells.
     """
 
     columns: list[str]
     file_bytes: int
+    files: int = 1
     changed_files: float = math.inf
 
 
@@ -42,7 +44,8 @@ def find_z_order(commits: Iterable[Any]) -> ZOrder | None:
     for commit in commits:
         changes = FileChanges.of(commit)
         if names := json.loads((commit["operationParameters"] or {}).get("zOrderBy") or "[]"):
-            return ZOrder(names, changes.added_bytes // changes.added if changes.added > 1 else 0, changed_files)
+            file_bytes = changes.added_bytes // changes.added if changes.added > 1 else 0
+            return ZOrder(names, file_bytes, files=max(1, changes.added), changed_files=changed_files)
         changed_files += max(changes.added, changes.removed)
     return None
 
@@ -64,6 +67,6 @@ def repeat_z_order(definition: Definition, last: ZOrder) -> tuple[int, int]:
     conf = {}
     # With one file in each partition, the history does not show a limit on the size.
     if last.file_bytes and not definition.partitioned_by:
-        conf[history.MAX_FILE_SIZE] = str(last.file_bytes)
+        conf[history.MAX_FILE_SIZE] = str(max(1, min(last.file_bytes, definition.detail["sizeInBytes"] // last.files)))
     columns = list_stored_columns(definition, last)
     return history.optimize(definition.spark, definition.table, z_order=columns, conf=conf)

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Sequence
+from dataclasses import replace
 from typing import TYPE_CHECKING
 
 from lakelog.errors import Damaged, NotFound
@@ -11,7 +12,7 @@ from lakelog.latest.plans import Plan
 from lakelog.metadata.progress import parse_commit_progress
 from lakelog.model import limits
 from lakelog.model.targets import HISTORY
-from lakelog.publishing import columns, periods, restored, rows
+from lakelog.publishing import columns, new_versions, periods, restored, rows
 from lakelog.publishing.attempt import Attempt
 from lakelog.publishing.changes import Changes
 from lakelog.storage import joins, tables
@@ -23,6 +24,8 @@ if TYPE_CHECKING:
 
 # In a history table of up to this many rows, the periods of a few keys need no adaptive execution.
 MAX_UNPLANNED_PERIODS = 20_000_000
+# Up to this many times a small table, comparing all values costs less than the job of `new_versions`.
+PROOF_FACTOR = 4
 
 
 def read_changes(attempt: Attempt) -> Changes | None:
@@ -73,6 +76,8 @@ def _read_merged(attempt: Attempt, since: Sequence[int]) -> Changes | None:
     changes = Changes.compute(log, merged.coalesce(1) if attempt.is_small else merged, attempt.records)
     if rows.has_shared_keys(log, version, since, changes):
         return None
+    if attempt.layout.has_vectors and attempt.table_bytes > PROOF_FACTOR * limits.SMALL_TABLE_BYTES and changes.count:
+        return replace(changes, all_differ=new_versions.have_all_risen(attempt, since))
     if not may_repeat:
         return changes
     return _drop_applied(attempt, changes) if has_excluded and changes.count else _drop_repeated(attempt, changes)

@@ -206,8 +206,9 @@ def _merge(attempt: Attempt, changes: Changes, conversion: Conversion) -> None:
 def _run_merge(attempt: Attempt, changes: Changes, conversion: Conversion) -> None:
     values = conversion.build_assignments("s.") | columns.build_time_assignment(attempt.log)
     assignments = ", ".join(f"{name} = {value}" for name, value in list(values.items())[len(changes.keys) :])
-    same_value = "FALSE" if attempt.is_untimed else rows.build_same_value_sql(conversion)
-    update = f" WHEN MATCHED AND NOT ({same_value}) THEN UPDATE SET {assignments}"
+    updates_all = attempt.is_untimed or changes.all_differ
+    differs = "" if updates_all else f" AND NOT ({rows.build_same_value_sql(conversion)})"
+    update = f" WHEN MATCHED{differs} THEN UPDATE SET {assignments}"
     key_sql = conversion.list_key_sql("t.")
     conditions = [rows.build_same_key_sql(conversion, has_null=changes.has_null)]
     is_few = changes.can_broadcast and changes.count <= limits.SMALL_MERGE_RECORDS

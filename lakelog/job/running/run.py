@@ -413,8 +413,9 @@ def _load_previous_schedule(work: RunContext, held: Lease) -> None:
     work.previous = readdress_commands(held.report)
     earlier = work.previous.get("schedule") or {}
     # A new topic needs no maintenance yet. After a run that left no record of it, maintenance is due.
-    work.schedule = {"maintained_at": work.reader.clock() if held.number == 1 else 0}
-    for name in ("maintained_at", "compacted_version", "compared_at"):
+    start = work.reader.clock() if held.number == 1 else 0
+    work.schedule = {"maintained_at": start, "vacuumed_at": start}
+    for name in ("maintained_at", "vacuumed_at", "compacted_version", "compared_at"):
         if name in earlier:
             work.schedule[name] = earlier[name]
 

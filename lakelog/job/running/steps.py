@@ -23,6 +23,7 @@ from lakelog.compaction.findings import save_findings
 from lakelog.errors import Conflict, Damaged, LakelogError, NotReady, extend_message
 from lakelog.latest.erasure.erased_keys import LEFT_OUT
 from lakelog.latest.views import find_reader_view
+from lakelog.maintenance import vacuuming
 from lakelog.metadata.progress import COUNTS, read_progress
 from lakelog.metadata.tail import read_log_end
 from lakelog.model.dependencies import advise_on_wait, describe_wait
@@ -403,8 +404,14 @@ def maintain(work: RunContext, on_progress: ProgressCallback) -> StepResult | No
         return None
     version = work.checked[0] if work.checked else work.inspect(lambda topic: read_log_end(topic.log).version)
     if not 0 <= now - schedule["maintained_at"] < interval:
+        is_vacuum_due = not 0 <= now - schedule.get("vacuumed_at", 0) < vacuuming.INTERVAL_MS
         with commit_cache.read_afresh():
-            result = work.start_spark().maintain()
+            topic = work.start_spark()
+            result = (
+                topic.maintain() if is_vacuum_due else snapshots.maintain_topic(topic._context, is_vacuum_due=False)
+            )
+        if is_vacuum_due:
+            schedule["vacuumed_at"] = now
         schedule["maintained_at"] = now
     elif version - schedule.setdefault("compacted_version", version) >= COMPACTION_COMMITS:
         with commit_cache.read_afresh():
