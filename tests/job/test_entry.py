@@ -35,7 +35,7 @@ from lakelog.job.config.settings import Settings
 from lakelog.errors import Conflict
 class Topic:
     def merge(self, **_): return SimpleNamespace(to_json=lambda: '{"version": 1}')
-    def maintain(self): raise Conflict("Another writer won.")
+    def maintain(self, full=False): raise Conflict("Another writer won.")
 Settings.open_lake = lambda self: SimpleNamespace(topic=lambda name: Topic())
 """
 
