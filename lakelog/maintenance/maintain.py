@@ -67,7 +67,8 @@ def maintain(
 ) -> Maintained:
     """Run the steps of `Topic.maintain` that follow snapshot expiry. Each step is idempotent.
 
-    Unless ``is_vacuum_due``, only the tables that cannot wait are vacuumed. See `vacuuming`.
+    Unless ``is_vacuum_due``, only the tables that cannot wait are vacuumed (see `vacuuming`), and the ledger is
+    not trimmed.
     """
     bronze = TableFacts(log.spark, log.table)
     compacted: dict[str, tuple[int, int]] = {}
@@ -103,9 +104,11 @@ def maintain(
         renew_cursor(one.log, one.table)
     with skip_if_restricted(skipped):
         compacted |= _compact_system_tables(log)
+        # A busy topic's runs table keeps its old files for only an hour.
         if is_vacuum_due or end.version >= BUSY_RUNS_VERSION:
             _vacuum_runs(log)
-    trim_ledger(log, now=now)
+    if is_vacuum_due:
+        trim_ledger(log, now=now)
     files = {name: (removed, added) for name, (removed, added) in compacted.items() if removed}
     return Maintained(log.name, files, list(expired), promoted, dropped, vacuumed, skipped)
 
