@@ -16,6 +16,11 @@ from tests.publishing.tables import create_customers, create_published, get_name
 ORDERS = "SELECT id, int(id % 30) AS day, md5(string(id)) AS note FROM range(0, 9000, 1, 2)"
 
 
+def restore_layout(topic, table):
+    published = PublishedTable(topic.log, table)
+    return published.sort(published.find_z_order(None))
+
+
 def count_files(path):
     return len(DeltaTable(path).file_uris())
 
@@ -36,11 +41,10 @@ def test_maintenance_repeats_a_z_order_once_files_have_changed(lake, spark, tmp_
     history.optimize(spark, table, z_order=["day"], conf={history.MAX_FILE_SIZE: "70000"})
     by_owner = count_files(path)
     assert is_ordered_by_day(path) and by_owner > 1
-    published = PublishedTable(topic.log, table)
-    assert published.sort(published.find_z_order(None)).removed == 0
+    assert restore_layout(topic, table).removed == 0
     spark.sql(ORDERS).write.format("delta").mode("overwrite").save(path)
     assert not is_ordered_by_day(path) and count_files(path) == 2
-    published.sort(published.find_z_order(None))
+    restore_layout(topic, table)
     # Delta chooses the number of files by the bytes that it reads, and these were compressed less.
     assert is_ordered_by_day(path) and by_owner <= count_files(path) <= 2 * by_owner
 
