@@ -6,10 +6,13 @@ from dataclasses import replace
 import pytest
 from pyspark.sql import functions as F
 
+from lakelog.ingest.inputs.tabular import BLOCK, SRC
+from lakelog.ingest.inputs.unordered import assign_blocks
 from lakelog.latest import fold, fresh, ordering_sql
+from lakelog.model.mapping import RowMapping
 from lakelog.model.ordering import is_higher_version
 from tests.oracle import Model, Rule
-from tests.properties.rules.frames import assert_same_by_key, collect, describe_topic, to_records
+from tests.properties.rules.frames import assert_same_by_key, collect, describe_topic, to_frame, to_records
 from tests.strategies import CODES, RULE_CASES, RuleCase, decode_record
 
 KEYS = 200
@@ -76,3 +79,15 @@ def test_a_higher_version_is_found_column_by_column(spark):
     ranks = [REVERSED.rule.rank(record, 0) for record in records]
     expected = {(a, b): ranks[a] > ranks[b] for a in range(len(ranks)) for b in range(len(ranks))}
     assert_same_by_key({row[:2]: row[2] for row in rows}, expected)
+
+
+@pytest.mark.parametrize("ordering", [["rev"], []], ids=["ordered", "unordered"])
+def test_among_a_tables_events_a_delete_with_a_version_comes_last_and_so_wins_a_tie(spark, ordering):
+    draw = random.Random(1)
+    rows = [
+        (draw.choice("abc"), number, draw.choice([1, None]), draw.choice(["D", "U", None])) for number in range(200)
+    ]
+    frame = to_frame(spark, f"`{SRC}` STRING, number INT, rev INT, op STRING", rows)
+    arranged = assign_blocks(frame, RowMapping.of(delete_when="op = 'D'"), ordering, is_mixed=True)
+    expected = [(version, int(bool(ordering and rev) and op == "D"), number) for version, number, rev, op in rows]
+    assert collect(arranged.select(SRC, BLOCK, "number")) == sorted(expected)

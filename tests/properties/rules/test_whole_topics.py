@@ -6,10 +6,11 @@ from pathlib import Path
 
 import pyarrow
 import pytest
-from deltalake import DeltaTable
 
 from lakelog import Lake
+from lakelog.latest import fold
 from tests.oracle import Model
+from tests.properties.incidents.operators import read_rows
 from tests.properties.rules.frames import assert_same_by_key
 from tests.properties.rules.histories import (
     ARRIVALS,
@@ -28,11 +29,7 @@ VECTORS = {"deletion.vectors": True, "publish.deletion.vectors": True}
 
 
 def read_table(topic, name):
-    """Read one of a topic's published tables. delta-rs is faster, but cannot apply deletion vectors."""
-    path = Path(topic.root, topic.name, name)
-    if topic.config.flag("publish.deletion.vectors"):
-        return topic.spark.read.format("delta").load(str(path)).toArrow().to_pylist()
-    return DeltaTable(path).to_pyarrow_table().to_pylist()
+    return read_rows(Path(topic.root, topic.name, name))
 
 
 def group_by_key(rows, describe):
@@ -61,9 +58,6 @@ class Loads:
 
     def append(self, count):
         records = [draw_record(self.draw, self.history, key) for key in self.draw.choices(KEYS, k=count)]
-        return self.send(records)
-
-    def send(self, records):
         appended = self.native.append([self._encode(record) for record in records])
         self.records |= zip(range(*appended.offsets[0]), records, strict=True)
         return appended
@@ -113,12 +107,12 @@ class Loads:
 
 
 @pytest.mark.parametrize(
-    ("history", "size", "settings"),
-    [(TWO_COLUMNS, "tiny", {}), (ARRIVALS, "large", VECTORS)],
-    ids=["two-columns", "arrivals-in-large-tables"],
+    ("history", "settings"), [(TWO_COLUMNS, VECTORS), (ARRIVALS, {})], ids=["two-columns-with-vectors", "arrivals"]
 )
-def test_loads_and_a_revert_are_published(lake, monkeypatch, history, size, settings):
-    set_table_size(monkeypatch, size)
+def test_loads_and_a_revert_are_published(lake, monkeypatch, history, settings):
+    """The tables and the second merge count as large. The incidents and `test_latest` have the plans for small ones."""
+    set_table_size(monkeypatch, "large")
+    monkeypatch.setattr(fold, "SINGLE_TASK_MAX_RECORDS", 450)
     loads = Loads(lake, history, settings)
     topic = loads.topic
     loads.append(400)
