@@ -33,6 +33,12 @@ def keep_in_default(cases, *kept):
     return [*kept, *mark_long(*(case for case in cases if case not in kept))]
 
 
+def require_in_ci(cases, *required):
+    """Return the cases of a slow test as parameters, of which CI runs only ``required``."""
+    assert all(case in cases for case in required)
+    return [pytest.param(case, marks=[pytest.mark.required] if case in required else []) for case in cases]
+
+
 def find_tier(item):
     """Return the one tier that a test counts in: that of its slowest mark, or else ``default`` or ``fast``."""
     needs_java = "spark" in item.fixturenames or item.get_closest_marker("java")

@@ -29,7 +29,6 @@ CASES = [
 ]
 
 
-@pytest.mark.long
 def test_types_widen_without_loss(spark, parse_rows, write_file):
     names = [f"c{index}" for index in range(len(CASES))]
     lines = [",".join(["1", *(texts[row] for _, texts, _ in CASES)]) for row in (0, 1)]

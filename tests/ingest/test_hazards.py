@@ -113,7 +113,6 @@ def test_doubtful_deletes_are_marked(parse_rows, write_file, column, condition, 
     assert [text for text, warning in zip(texts, warnings, strict=True) if warning] == doubtful
 
 
-@pytest.mark.long
 def test_leading_zeros_of_numbers_are_marked(parse_rows, tmp_path):
     folder = tmp_path / "in" / "month=01"
     folder.mkdir(parents=True)

@@ -45,7 +45,6 @@ def test_the_flag_leaves_a_named_table_where_it_is():
     assert choose_for_history({"publish.history.table": "a.b"}) == {"history.keep": True, "history.time": True}
 
 
-@pytest.mark.long
 def test_both_engines_give_each_key_type_the_same_ids(spark):
     time = datetime.datetime(1969, 12, 31, 23, 59, 59, 999999)
     columns = {

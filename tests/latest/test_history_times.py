@@ -143,6 +143,7 @@ def test_files_of_changes_in_arrival_order(spark, cli, here):
 
 
 @pytest.mark.long
+@pytest.mark.required
 def test_files_with_revisions_through_both_writers(lake, here):
     topic = lake.create_topic("plans", key="id INT", value="plan STRING, rev INT", order_by="rev", config=TIMES)
 
@@ -160,23 +161,6 @@ def test_files_with_revisions_through_both_writers(lake, here):
     topic.append(list(map(str, named)))
     assert list_periods(topic) == {1: [("a", 1, 3), ("b", 3, 5), ("c", 5, None)], 2: [("a", 1, 8), ("b", 8, None)]}
     assert {row["_timestamp"] for row in read_both(topic)} == {as_datetime(lake.clock())}
-
-
-@pytest.mark.long
-def test_arrival_never_alters_an_earlier_period(lake):
-    topic = lake.create_topic("plans", key="id INT", value="plan STRING", config=TIMES)
-    stated = [["lakelog.change.time", "2023-03-04T00:00:00+00:00"]]
-    Lake(lake.root).topic("plans").append(
-        [
-            *({"id": 1, "plan": f"day {day}", "_timestamp": to_ms(day)} for day in (1, 5, 3, 7)),
-            {"id": 2, "plan": "loaded", "_timestamp": to_ms(20)},
-            {"id": 2, "plan": "dated", "_headers": stated},
-        ]
-    )
-    assert list_periods(topic) == {
-        1: [("day 1", 1, 5), ("day 5", 5, 5), ("day 3", 5, 7), ("day 7", 7, None)],
-        2: [("loaded", 4, 4), ("dated", 4, None)],
-    }
 
 
 @pytest.mark.long

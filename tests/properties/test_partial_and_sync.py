@@ -8,6 +8,7 @@ import pytest
 
 from lakelog.checks import late_updates
 from tests.conftest import NOON
+from tests.tiers import require_in_ci
 
 HEADER = {"compaction.strategy": "header", "compaction.strategy.header": "seq", "compaction.header.encoding": "text"}
 COLUMN = {"compaction.strategy": "column", "compaction.strategy.column": "v"}
@@ -96,7 +97,7 @@ def read_live(topic):
 
 
 @pytest.mark.long
-@pytest.mark.parametrize("rule", RULES)
+@pytest.mark.parametrize("rule", require_in_ci(RULES, "barriers"))
 def test_partial_updates_match_the_model(lake, rule):
     generator, model, topic = random.Random(rule), Model(rule, {}), create_topic(lake, rule)
     topic.append(draw_updates(generator, model, partial=False))
@@ -113,7 +114,7 @@ def test_partial_updates_match_the_model(lake, rule):
 
 
 @pytest.mark.long
-@pytest.mark.parametrize("rule", RULES)
+@pytest.mark.parametrize("rule", require_in_ci(RULES, "column"))
 def test_sync_matches_the_model(lake, rule):
     generator, model, topic = random.Random(rule), Model(rule, {}), create_topic(lake, rule)
     topic.append(draw_updates(generator, model, partial=False))

@@ -228,6 +228,7 @@ def test_columns_and_settings_can_change(lake):
 
 
 @pytest.mark.long
+@pytest.mark.required
 def test_it_can_be_added_later_and_leaves_out_unpublished_columns(lake, tmp_path):
     plans = create_published_plans(
         lake, current=True, history=False, history_keep=True, publish_exclude_columns="seats"

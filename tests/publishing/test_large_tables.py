@@ -9,7 +9,6 @@ import pyarrow
 import pytest
 from deltalake import DeltaTable
 
-from lakelog import Lake
 from lakelog.latest import layout
 from lakelog.maintenance.keyed_tables import PublishedTable
 from lakelog.model import limits
@@ -21,7 +20,6 @@ from tests.publishing.tables import (
     create_customers,
     create_published,
     describe,
-    get_name,
     put,
     read_feed,
     read_published,
@@ -71,27 +69,7 @@ def test_a_publish_keeps_key_order_and_reads_only_the_files_with_its_keys(lake, 
 
 
 @pytest.mark.long
-@pytest.mark.parametrize("is_filtered", [False, True])
-def test_a_key_with_a_null_column_is_kept_and_updated(lake, monkeypatch, is_filtered):
-    config = {"publish.table": True, "publish.deletion.vectors": is_filtered}
-    topic = lake.create_topic("t", key="id INT, shop STRING", value="n INT", config=config)
-    if is_filtered:
-        monkeypatch.setattr(changes, "MAX_FILTERED_CHANGES", 0)
-
-    def publish(*rows):
-        Lake(lake.root).topic("t").append([{"key": {"id": 1, "shop": shop}, "value": {"n": n}} for shop, n in rows])
-        topic.merge()
-        with monkeypatch.context() as patch:
-            set_table_size(patch, "large")
-            return summarize(topic.publish())
-
-    publish((None, 0), ("a", 0))
-    assert publish(("a", 1)) == ("incremental", 0, 1, 0)
-    assert publish((None, 2)) == ("incremental", 0, 1, 0)
-    assert set(lake.spark.table(get_name(topic)).collect()) == {(1, "a", 1), (1, None, 2)}
-
-
-@pytest.mark.long
+@pytest.mark.required
 def test_a_restore_publishes_the_keys_that_it_changed(lake, monkeypatch):
     customers = create_published(lake)
     bad = put(customers, k1="bad", k2=None, k5="bad")

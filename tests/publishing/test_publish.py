@@ -212,6 +212,7 @@ def test_only_an_empty_table_is_taken_without_adoption(lake, tmp_path):
 
 
 @pytest.mark.long
+@pytest.mark.required
 def test_a_key_in_two_partitions(lake):
     customers = create_customers(lake, partitions=2)
 

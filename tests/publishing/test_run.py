@@ -15,6 +15,7 @@ RULE = {"type": "expect_rows_to_satisfy", "kwargs": {"name": "has_email", "expre
 
 
 @pytest.mark.long
+@pytest.mark.required
 def test_a_failed_audit_holds_the_publish_back(lake, tmp_path):
     customers, metrics = create_published(lake), tmp_path / "metrics.prom"
     (tmp_path / "suites" / "customers").mkdir(parents=True)

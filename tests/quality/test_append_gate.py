@@ -103,6 +103,7 @@ def test_failing_records_are_quarantined(lake: Lake, tmp_path: Path, clock: Cloc
 
 
 @pytest.mark.long
+@pytest.mark.required
 def test_refuse_mode_and_expected_offsets_reject_entire_batch(lake: Lake, tmp_path: Path) -> None:
     orders = create_topic(lake, tmp_path)
     orders.append(GOOD)
@@ -144,6 +145,7 @@ def test_refuse_mode_and_expected_offsets_reject_entire_batch(lake: Lake, tmp_pa
 
 
 @pytest.mark.long
+@pytest.mark.required
 def test_mostly_counts_only_applicable_rows(lake: Lake, tmp_path: Path) -> None:
     """As in Great Expectations, NULL values are skipped and a NULL in a value set matches nothing."""
     orders = create_topic(
@@ -167,6 +169,7 @@ def test_mostly_counts_only_applicable_rows(lake: Lake, tmp_path: Path) -> None:
 
 
 @pytest.mark.long
+@pytest.mark.required
 def test_batch_level_rules_reject_batch(lake: Lake, tmp_path: Path, clock: Clock) -> None:
     """Count, uniqueness, query and quarantined-share rules neither append nor quarantine anything."""
     orders = create_topic(

@@ -10,6 +10,7 @@ ENOUGH = stock("expect_table_row_count_to_be_between", min_value=3)
 
 
 @pytest.mark.long
+@pytest.mark.required
 def test_counts_and_shares_describe_the_whole_dump(lake, tmp_path):
     inbox = Inbox(lake, tmp_path / "orders", [ENOUGH, rows("positive", "qty > 0", mostly=0.6)])
     inbox.source["sync"] = True

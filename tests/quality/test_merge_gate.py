@@ -37,6 +37,7 @@ def make_tombstone(key: int) -> dict[str, Any]:
 
 
 @pytest.mark.long
+@pytest.mark.required
 def test_failed_merge_can_be_corrected_or_accepted(lake: Lake, tmp_path: Path, clock: Clock) -> None:
     suites = write(tmp_path / "suites", "orders", merge=MERGE)
     orders = lake.create_topic(

@@ -61,6 +61,7 @@ def test_later_epoch_is_newer(lake: Lake, tmp_path: Path, clock: Clock) -> None:
 
 
 @pytest.mark.long
+@pytest.mark.required
 def test_versioned_rule_conflicts_when_offset_decides(lake: Lake, tmp_path: Path, clock: Clock) -> None:
     """Offsets decide against an unversioned delete, and between missing or equal versions."""
     topic = create_gated_topic(

@@ -39,7 +39,6 @@ def parse(spark, tmp_path):
     return run
 
 
-@pytest.mark.long
 def test_csv_is_filtered_renamed_and_typed(parse):
     text = "Order Id,item,price,shop,gone\n1,a,9.50,x,\n2,b,1.25,x,0\n3,,,x,true\n4,,,y,1\n5,e,much,y,\n"
     select = "`Order Id` AS id, upper(item) AS item, price"
@@ -69,14 +68,12 @@ def test_star_keeps_metadata_and_omits_condition_columns(parse, spark):
     assert (mapped, parse.rows[0].partition) == ([((1,), ("a", PRICE), True)], 3)
 
 
-@pytest.mark.long
 def test_record_frames_keep_null_values_as_deletes(parse, spark):
     frame = spark.sql("SELECT *, 2 `partition` FROM VALUES ('k', named_struct('n', 1)), ('l', NULL) t(key, value)")
     mapped = parse(frame, key="STRING", value="INT", select="key, coalesce(n, 0) AS value")
     assert (mapped, parse.rows[0].partition) == ([("k", 1, False), ("l", None, True)], 2)
 
 
-@pytest.mark.long
 def test_nested_and_flat_json_are_mapped(parse):
     records = [
         {"key": {"no": 1}, "value": {"about": {"name": "a"}, "cost": "9.50", "junk": [1, "x"]}},
@@ -178,14 +175,12 @@ def test_dms_operation_may_be_lower_case(parse, spark):
     assert parse(spark.sql("SELECT 'D' op, 1 id"), preset="dms") == [((1,), None, True)]
 
 
-@pytest.mark.long
 def test_expressions_read_json_decimals_exactly(parse):
     amount = Decimal("12345678901234567.89")
     mapped = parse([{"id": 1, "amount": amount}], value="total DECIMAL(30,2)", select="id, amount * 2 AS total")
     assert mapped == [((1,), (amount * 2,), False)]
 
 
-@pytest.mark.long
 def test_nested_fields_match_by_name(parse, spark):
     line = "named_struct('price', 50, 'tax', 1, 'qty', 2)"
     frame = spark.sql(f"SELECT 1 id, array({line}, NULL) lines, map('k', {line}) named")

@@ -25,6 +25,7 @@ def read_fresh(topic):
 
 
 @pytest.mark.long
+@pytest.mark.required
 def test_corrected_files_of_a_source_keep_later_updates_deletes_and_their_own_order(lake, tmp_path):
     topic, source = create(lake, partitions=2), DirectorySource(str(tmp_path / "in"))
     write(tmp_path / "in" / "01.csv", "1,bad,0", "2,bad,0", "3,bad,0", "4,bad,0")
@@ -44,6 +45,7 @@ def test_corrected_files_of_a_source_keep_later_updates_deletes_and_their_own_or
 
 
 @pytest.mark.long
+@pytest.mark.required
 def test_a_corrected_file_that_is_appended_directly_loses_ties_and_wins_with_a_higher_version(lake, tmp_path):
     topic, file = create(lake, COLUMN), tmp_path / "monday.csv"
     topic.append(write(file, "1,bad,1", "2,bad,1"))

@@ -11,8 +11,10 @@ from tests.oracle import Model
 from tests.properties import topics
 from tests.recovery.revert.lakes import without_spark
 from tests.strategies import CODES, RULE_CASES, decode_record
+from tests.tiers import require_in_ci
 
 KEYS, LOADS = 150, 5
+BY_HEADER = next(kind for kind in RULE_CASES if kind.name == "header")
 # Each way to commit: by offsets, with deletion vectors in several buckets, and by MERGE.
 STORAGE = [{}, {"deletion.vectors": True, "silver.buckets": 3}, None]
 
@@ -30,7 +32,7 @@ def expect(kind, loads, reverted):
 
 
 @pytest.mark.long
-@pytest.mark.parametrize("kind", RULE_CASES, ids=lambda kind: kind.name)
+@pytest.mark.parametrize("kind", require_in_ci(RULE_CASES, BY_HEADER), ids=str)
 def test_revert_drops_the_load(lake, kind):
     generator, config = random.Random(kind.name), STORAGE[RULE_CASES.index(kind) % len(STORAGE)]
     topic = topics.create_topic(lake, kind, partitions=2, config=config)
