@@ -19,7 +19,7 @@ from typing import TYPE_CHECKING
 from lakelog.checks import deleted_versions, revivals
 from lakelog.compaction import rewrite, version_retention, winners
 from lakelog.compaction.cleaning_plan import CleaningPlan, zero_failed_counts
-from lakelog.compaction.rewrite import RemovalCounts
+from lakelog.compaction.removals import RemovalCounts, Removals, find_removals
 from lakelog.compaction.tombstones import TombstoneUpdate
 from lakelog.errors import TABLE_LOCKED, Conflict, LakelogError
 from lakelog.log import guard, state
@@ -36,11 +36,10 @@ from lakelog.model.cleaning_policy import (
     Segment,
     apply_byte_limit,
     decide,
-    group_segments,
 )
 from lakelog.model.retry import Attempts, retry_on_conflict
 from lakelog.model.topic_log import TopicLog
-from lakelog.storage import frames
+from lakelog.storage.lock import get_lock_path
 
 if TYPE_CHECKING:
     from pyspark.sql import DataFrame
@@ -48,6 +47,8 @@ if TYPE_CHECKING:
 # Maximum record bytes and segments (one file each) per commit. On a local disk this bounds how long writers wait.
 MAX_COMMIT_BYTES = 64 << 20
 MAX_COMMIT_SEGMENTS = 200
+# On other storage no writer waits, and a commit should have enough files to keep a cluster busy.
+MAX_UNLOCKED_COMMIT_BYTES = 64 << 30
 
 
 def plan(
@@ -71,8 +72,8 @@ def plan(
         live_keys: the number of live keys in each partition, if the clean may be postponed; see `decide`.
         max_bytes: the limit on dirty bytes; see `apply_byte_limit`.
 
-    Cost: two metadata queries, one small Spark job over silver's flags, and a scan of the candidate segments. If a
-    file is unreadable, the reads are repeated for each partition.
+    Cost: two metadata queries, one scan of silver's offsets and flags, and one of the candidate segments. If a file
+    is unreadable, the log's reads are repeated for each partition.
     """
     layout, errors = segments.read_available(log, end)
     if starts:
@@ -89,13 +90,13 @@ def plan(
         decisions = apply_byte_limit(decisions, layout.logs, max_bytes)
     clean_to = {index: decision.to for index, decision in decisions.items() if decision.selected}
     tombstone_counts: dict[int, dict[str, int]] = {}
+    removals = Removals()
     withheld: Mapping[int, Sequence[int]] | None = {}
     late: Mapping[int, Sequence[int]] | None = {}
     if log.config.cleans_by("compact"):
         version_retention_ms = log.config.number("tombstone.version.retention.ms")
-        tombstone_counts = winners.count_tombstone_changes(
-            rows, clean_to, log.partitions, now=now, forget_ms=version_retention_ms
-        )
+        latest = winners.scan_winners(rows, clean_to, log.partitions, now=now, forget_ms=version_retention_ms)
+        tombstone_counts = latest.tombstone_counts
         dirty = {index: clean_to.get(index, decision.first_dirty) for index, decision in decisions.items()}
         if (
             version_retention_ms == 0
@@ -111,21 +112,21 @@ def plan(
                 counts["forgotten"] = (
                     0 if withheld is None else max(0, counts["forgotten"] - len(withheld.get(index, ())))
                 )
-    candidates = {
-        index: [
-            segment
-            for segment in _select_candidates(partition_log, clean_to.get(index), tombstone_counts.get(index))
-            if segment.end <= merged[index]
-        ]
-        for index, partition_log in layout.logs.items()
-    }
-    drops, scan_errors = rewrite.count_removals(log, rows, end, clean_to, candidates, now=now)
-    errors |= scan_errors
+        candidates = {
+            index: [
+                segment
+                for segment in _select_candidates(partition_log, clean_to.get(index), tombstone_counts.get(index))
+                if segment.end <= merged[index]
+            ]
+            for index, partition_log in layout.logs.items()
+        }
+        removals, scan_errors = find_removals(log, latest, end, clean_to, candidates)
+        errors |= scan_errors
     return CleaningPlan(
         end,
         layout,
         _skip_unreadable(decisions, errors),
-        drops,
+        removals,
         zero_failed_counts(tombstone_counts, errors),
         now,
         withheld,
@@ -169,12 +170,11 @@ def _select_candidates(log: PartitionLog, to: int | None, tombstone_counts: Mapp
 
 
 def execute(
-    log: TopicLog, planned: CleaningPlan, rows: DataFrame, require_rule: Callable[[], None]
+    log: TopicLog, planned: CleaningPlan, require_rule: Callable[[], None]
 ) -> tuple[CleaningPlan, dict[int, LakelogError]]:
     """Execute a plan. A failure in one partition does not stop the others.
 
     Args:
-        rows: the latest table that the plan is based on.
         require_rule: raises if the ordering rule has changed since planning. If records will be removed, it is called
             before any write, and again after the log is marked as cleaned, which blocks rule changes and rebuilds.
 
@@ -192,9 +192,9 @@ def execute(
     if planned.drops:
         require_rule()
         revivals.prepare_removal(log, planned.end, planned.to)
-    for group in group_segments(planned.segments_to_rewrite, MAX_COMMIT_BYTES, MAX_COMMIT_SEGMENTS):
+    for group in _plan_commits(log, planned):
         readable = [(index, segment) for index, segment in group if index not in errors]
-        failed, end = _rewrite_group(log, planned, rows, end, readable)
+        failed, end = _rewrite_group(log, planned, end, readable)
         rewritten.update((index, segment.base) for index, segment in readable if index not in failed)
         errors |= failed
     executed = _write_tombstones(log, planned, errors)
@@ -203,8 +203,21 @@ def execute(
     return executed.restrict_to_executed(rewritten, errors), errors
 
 
+def _plan_commits(log: TopicLog, planned: CleaningPlan) -> list[list[tuple[int, Segment]]]:
+    """Group the segments to rewrite into commits, which are small only if other writers wait for them."""
+    if not planned.drops:
+        return []
+    is_locked = get_lock_path(log.spark, log.table) or get_lock_path(None, log.table)
+    return rewrite.plan_commits(
+        planned.segments_to_rewrite,
+        planned.removals,
+        max_bytes=MAX_COMMIT_BYTES if is_locked else MAX_UNLOCKED_COMMIT_BYTES,
+        max_segments=MAX_COMMIT_SEGMENTS,
+    )
+
+
 def _rewrite_group(
-    log: TopicLog, planned: CleaningPlan, rows: DataFrame, end: LogEnd, group: Sequence[tuple[int, Segment]]
+    log: TopicLog, planned: CleaningPlan, end: LogEnd, group: Sequence[tuple[int, Segment]]
 ) -> tuple[dict[int, LakelogError], LogEnd]:
     """Rewrite a group of segments in one commit. If that fails, retry with one commit per partition.
 
@@ -215,14 +228,14 @@ def _rewrite_group(
     if not group:
         return errors, end
     try:
-        return errors, _advance_version(end, rewrite.rewrite(log, rows, end, group, planned.to, now=planned.now))
+        return errors, _advance_version(end, rewrite.rewrite(log, planned.removals, end, group))
     except LakelogError as error:
         partitions = sorted({index for index, _ in group})
         if len(partitions) == 1 or error.name == TABLE_LOCKED:
             return dict.fromkeys(partitions, error), end
         for partition in partitions:
             failed, end = _rewrite_group(
-                log, planned, rows, end, [(index, segment) for index, segment in group if index == partition]
+                log, planned, end, [(index, segment) for index, segment in group if index == partition]
             )
             errors |= failed
     return errors, end
@@ -353,4 +366,4 @@ def load_winners(log: TopicLog, merge_progress: Progress, end: LogEnd, *, ahead:
     """Read the latest table for the cleaner. With ``ahead``, simulate a merge up to the log end first."""
     if ahead:
         return winners.simulate_winners(log, merge_progress, end.ends(), end.version)
-    return frames.checkpoint_lazily(winners.read_winners(log, merge_progress), ordered=False)
+    return winners.read_winners(log, merge_progress)

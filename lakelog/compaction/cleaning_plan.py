@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Collection, Mapping, Sequence
 from dataclasses import dataclass, replace
 
-from lakelog.compaction.rewrite import RemovalCounts
+from lakelog.compaction.removals import RemovalCounts, Removals
 from lakelog.errors import LakelogError
 from lakelog.metadata.segments import SegmentLayout
 from lakelog.metadata.tail import LogEnd
@@ -21,8 +21,8 @@ class CleaningPlan:
         end: the log end that the plan is based on.
         held: the segments and checkpoint of each partition.
         decisions: whether and how far each partition is cleaned.
-        drops: what is removed from each (partition, segment).
-        figures: the tombstone counts of each partition, from `winners.count_tombstone_changes`.
+        removals: the records to remove.
+        figures: the tombstone counts of each partition, from `winners.scan_winners`.
         now: the time in milliseconds.
         withheld: the offsets of deleted keys' versions that are past retention but must be kept. None keeps all.
         late: the same for expiring tombstones, when ``tombstone.version.retention.ms`` is 0.
@@ -33,13 +33,18 @@ class CleaningPlan:
     end: LogEnd
     held: SegmentLayout
     decisions: Mapping[int, Decision]
-    drops: Mapping[tuple[int, int], RemovalCounts]
+    removals: Removals
     figures: Mapping[int, Mapping[str, int]]
     now: int
     withheld: Mapping[int, Sequence[int]] | None
     late: Mapping[int, Sequence[int]] | None
     merged: Mapping[int, int]
     errors: Mapping[int, LakelogError]
+
+    @property
+    def drops(self) -> Mapping[tuple[int, int], RemovalCounts]:
+        """What is removed from each (partition, segment)."""
+        return self.removals.counts
 
     @property
     def to(self) -> dict[int, int]:
@@ -61,9 +66,8 @@ class CleaningPlan:
     def restrict_to_executed(self, rewritten: Collection[tuple[int, int]], failed: Collection[int]) -> CleaningPlan:
         """Reduce the plan to the rewritten segments and the tombstones of the partitions that did not fail."""
         counts = zero_failed_counts(self.figures, failed)
-        return replace(
-            self, drops={key: dropped for key, dropped in self.drops.items() if key in rewritten}, figures=counts
-        )
+        drops = {key: dropped for key, dropped in self.drops.items() if key in rewritten}
+        return replace(self, removals=Removals(drops), figures=counts)
 
     def to_result(
         self,

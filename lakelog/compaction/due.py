@@ -3,23 +3,22 @@
 from __future__ import annotations
 
 from bisect import bisect_left
-from collections.abc import Callable, Hashable
+from collections.abc import Callable
 from dataclasses import dataclass, replace
 
 from lakelog.compaction.cleaning_plan import CleaningPlan
+from lakelog.compaction.expiry import KnownExpiry, recall_next_expiry
+from lakelog.compaction.removals import Removals
 from lakelog.compaction.retention import apply_blockers
 from lakelog.compaction.roll import is_old, simulate_roll
 from lakelog.compaction.truncate import LogDependents
 from lakelog.compaction.winners import estimate_live_keys
 from lakelog.metadata import segments
-from lakelog.metadata.control_rows import CONTROL_BUCKET
 from lakelog.metadata.progress import open_silver, read_progress
 from lakelog.metadata.tail import read_log_end
 from lakelog.model.cleaning_policy import Decision, PartitionLog, compute_retention_start, decide
 from lakelog.model.results import Cleaned
 from lakelog.model.topic_log import TopicLog
-from lakelog.storage import commit_cache
-from lakelog.storage.reader import TableReader
 
 
 @dataclass(frozen=True)
@@ -29,16 +28,18 @@ class NothingToClean:
     plan: Cleaned
     until: int
     versions: tuple[int, int | None]
+    expiry: KnownExpiry
 
 
 def confirm_nothing_due(
-    log: TopicLog, read_dependents: Callable[[], LogDependents], *, now: int, horizon_ms: int
+    log: TopicLog, read_dependents: Callable[[], LogDependents], *, now: int, horizon_ms: int, known: KnownExpiry | None
 ) -> NothingToClean | None:
     """Return the empty plan of a run's clean, which rolls idle segments and may postpone, or None if it may have work.
 
     Args:
         read_dependents: Reads what can block retention. It is called only if retention would delete something.
         horizon_ms: How far to look ahead.
+        known: The next expiry that an earlier run has found.
     """
     silver = open_silver(log)
     config = log.config
@@ -47,7 +48,7 @@ def confirm_nothing_due(
     layout, errors = segments.read_available(log, end)
     if errors or any(progress.next[index] > stop for index, stop in end.ends().items()):
         return None
-    expiry = _recall_next_expiry(log, silver, progress.version or 0, now)
+    expiry = recall_next_expiry(log, silver, progress, known=known, now=now)
     live_keys = estimate_live_keys(progress)
 
     def roll(at: int) -> dict[int, PartitionLog]:
@@ -63,7 +64,7 @@ def confirm_nothing_due(
 
     def compacts(at: int) -> bool:
         is_selected = any(decision.selected for decision in decide_all(at).values())
-        return is_selected or (expiry is not None and expiry <= at)
+        return is_selected or (expiry.at is not None and expiry.at <= at)
 
     if compacts(now):
         return None
@@ -80,42 +81,8 @@ def confirm_nothing_due(
     if progress.next != end.ends():
         # Another writer has appended since the merge, so the next run has work.
         wait = 0
-    plan = CleaningPlan(end, replace(layout, logs=roll(now)), decide_all(now), {}, {}, now, {}, {}, end.ends(), {})
+    plan = CleaningPlan(
+        end, replace(layout, logs=roll(now)), decide_all(now), Removals(), {}, now, {}, {}, end.ends(), {}
+    )
     result = plan.to_result(log.name, dry_run=True, starts=end.starts(), retired={}, errors={}, blocked=blocked)
-    return NothingToClean(result, now + wait, (end.version, progress.version))
-
-
-def build_expiry_key(log: TopicLog) -> Hashable:
-    """Return the key of the next expiry in the commit cache, which has the settings that it depends on."""
-    return ("expiry", log.config.cleans_by("compact"), log.config.number("tombstone.version.retention.ms"))
-
-
-def _recall_next_expiry(log: TopicLog, silver: TableReader, version: int, now: int) -> int | None:
-    """Return a time before which nothing expires. A merge can remove a tombstone's deadline, but never sets one."""
-
-    def read() -> int | None:
-        return _find_next_expiry(log, silver.at_version(version))
-
-    newest = commit_cache.find_in_run(log.silver, version)
-    if newest is None:
-        return read()
-    key = build_expiry_key(log)
-    if (newest.values.get(key) or now + 1) <= now:
-        del newest.values[key]
-    return newest.recall(key, read, lasting=True)
-
-
-def _find_next_expiry(log: TopicLog, silver: TableReader) -> int | None:
-    """Return the time at which the first tombstone or remembered version expires, or None if none will."""
-    if not log.config.cleans_by("compact"):
-        return None
-    (first,) = silver.select(f"""
-        SELECT min(CASE WHEN control IS NULL THEN unix_millis(delete_horizon) END) AS tombstone_ms,
-               min(CASE WHEN control IS NOT NULL THEN unix_millis(delete_horizon) END) AS version_ms
-        FROM t WHERE bucket > {CONTROL_BUCKET} AND delete_horizon IS NOT NULL AND tombstone
-    """)  # noqa: S608
-    times = [first["tombstone_ms"]]
-    version_retention = log.config.number("tombstone.version.retention.ms")
-    if first["version_ms"] is not None and version_retention >= 0:
-        times.append(first["version_ms"] + version_retention)
-    return min((int(time) for time in times if time is not None), default=None)
+    return NothingToClean(result, now + wait, (end.version, progress.version), expiry)

@@ -214,7 +214,7 @@ def compare_rules(log: TopicLog, configured: TopicLog, end: LogEnd) -> WhatIf:
     names = {"partition": "t_partition", "key": "t_key", "offset": "to_offset", "tombstone": "to_tombstone"}
     proposed = other.select([F.col(name).alias(alias) for name, alias in names.items()])
     same_key = (F.col("partition") == F.col("t_partition")) & F.col("key").eqNullSafe(F.col("t_key"))
-    both = proposed.join(current, same_key, "left")
+    both = proposed.join(current.hint("merge"), same_key, "left")
     with tables.translate_errors(log.table):
         both = frames.checkpoint_lazily(
             both.select("t_partition", "t_key", "from_offset", "from_tombstone", "to_offset", "to_tombstone")

@@ -92,7 +92,7 @@ class TombstoneUpdate:
             return tables.merge(
                 frames.create_local_frame(
                     log.spark, "partition INT, stamp_below BIGINT, expire_below BIGINT, known STRING", source_rows
-                ),
+                ).hint("broadcast"),
                 log.silver,
                 on=f"{row} AND {rows}",
                 clauses=(

@@ -57,7 +57,8 @@ def find_versions_to_keep(
     try:
         dirty_keys = bronze.read_records(log, at=end.version).filter(F.col("offset") >= first_dirty)
         with tables.translate_errors(log.table):
-            needed = rows.join(dirty_keys, ["partition", "key"], "left_semi")
+            # Spark underestimates a log of narrow records, and would broadcast its keys.
+            needed = rows.join(dirty_keys.hint("merge"), ["partition", "key"], "left_semi")
             matches = needed.select("partition", "offset").limit(MAX_KEPT_VERSIONS + 1).collect()
     except LakelogError:
         return None

@@ -3,8 +3,9 @@
 from __future__ import annotations
 
 from collections.abc import Mapping
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, NamedTuple
 
+from lakelog.compaction.bitmaps import WORD, collect_bits, hint_join
 from lakelog.compaction.version_retention import is_version_expired
 from lakelog.latest.compare import compare
 from lakelog.latest.fold import rank_range
@@ -20,6 +21,22 @@ if TYPE_CHECKING:
     from pyspark.sql import Column, DataFrame
 
 COLUMNS = ("partition", "offset", "tombstone", "delete_horizon", "remembered")
+
+
+class Winners(NamedTuple):
+    """What a clean needs of the latest table.
+
+    Attributes:
+        bitmaps: For each ``partition`` and ``word``, the offsets of the ``latest`` records, and of the expired
+            tombstones among them (``due``). Beyond the cleanable ranges, ``latest`` has only the tombstones.
+        words: The number of rows in ``bitmaps``.
+        tombstone_counts: For each partition, the counts ``expired``, ``stamped`` (given a delete horizon) and
+            ``forgotten`` (version dropped), and the ``first`` and ``last`` offset of an expired tombstone, or -1.
+    """
+
+    bitmaps: DataFrame
+    words: int
+    tombstone_counts: dict[int, dict[str, int]]
 
 
 def read_winners(log: TopicLog, state: Progress) -> DataFrame:
@@ -53,7 +70,8 @@ def simulate_winners(log: TopicLog, state: Progress, ends: Mapping[int, int], at
     unmerged = rank_range(log, state.next, ends, at)
     changes = compare(log, unmerged, None if state.empty else state.version).changes
     replaced = changes.filter("old_offset IS NOT NULL").select("partition", F.col("old_offset").alias("offset"))
-    unchanged = read_winners(log, state).join(replaced, ["partition", "offset"], "left_anti")
+    records = sum(stop - state.next[index] for index, stop in ends.items())
+    unchanged = read_winners(log, state).join(hint_join(replaced, records), ["partition", "offset"], "left_anti")
     new = _keep_soft_deletes(log, changes, horizon="NULL").select(
         "partition",
         "offset",
@@ -61,7 +79,7 @@ def simulate_winners(log: TopicLog, state: Progress, ends: Mapping[int, int], at
         F.lit(None).cast("timestamp").alias("delete_horizon"),
         F.lit(False).alias("remembered"),
     )
-    return frames.checkpoint_lazily(unchanged.unionAll(new), ordered=False)
+    return unchanged.unionAll(new)
 
 
 def is_expired_tombstone(now: int) -> Column:
@@ -70,37 +88,46 @@ def is_expired_tombstone(now: int) -> Column:
     return F.col("tombstone") & ~F.col("remembered") & horizon
 
 
-def count_tombstone_changes(
-    rows: DataFrame, to: Mapping[int, int], partitions: int, *, now: int, forget_ms: int
-) -> dict[int, dict[str, int]]:
-    """Count the changes that a clean will make to silver's tombstones.
+def scan_winners(rows: DataFrame, to: Mapping[int, int], partitions: int, *, now: int, forget_ms: int) -> Winners:
+    """Read all that a clean needs of the latest table, in one scan.
 
     Args:
         rows: the result of `read_winners`.
         to: the end of the cleanable range of each selected partition.
         forget_ms: how long the versions of deleted keys are retained. Negative means forever.
-
-    Returns:
-        For each partition, the counts ``expired``, ``stamped`` (given a delete horizon) and ``forgotten`` (version
-        dropped), and the ``first`` and ``last`` offset of an expired tombstone, or -1.
     """
-    below = build_lookup([to.get(index, -1) for index in range(partitions)], F.col("partition"))
-    expires = is_expired_tombstone(now)
-    stamp = F.col("tombstone") & ~F.col("remembered") & F.col("delete_horizon").isNull() & (F.col("offset") < below)
-    forget = F.col("remembered") & is_version_expired(now, forget_ms)
-    counts = (
-        rows.filter("tombstone")
-        .groupBy("partition")
+    below = F.col("offset") < build_lookup([to.get(index, -1) for index in range(partitions)], F.col("partition"))
+    marked = rows.filter(below | F.col("tombstone")).select(
+        "partition",
+        "offset",
+        "remembered",
+        is_expired_tombstone(now).alias("expired"),
+        (F.expr("tombstone AND NOT remembered AND delete_horizon IS NULL") & below).alias("stamped"),
+        (F.col("remembered") & is_version_expired(now, forget_ms)).alias("forgotten"),
+    )
+    changes = ("expired", "stamped", "forgotten")
+    words = marked.groupBy("partition", F.expr(WORD).alias("word")).agg(
+        collect_bits("NOT remembered").alias("latest"),
+        collect_bits("expired").alias("due"),
+        *[F.count_if(name).alias(name) for name in changes],
+        F.expr("min(if(expired, offset, NULL)) AS first"),
+        F.expr("max(if(expired, offset, NULL)) AS last"),
+    )
+    words = frames.checkpoint_lazily(words, ordered=False)
+    totals = (
+        words.groupBy("partition")
         .agg(
-            F.count_if(expires).alias("expired"),
-            F.count_if(stamp).alias("stamped"),
-            F.count_if(forget).alias("forgotten"),
-            F.coalesce(F.min(F.when(expires, F.col("offset"))), F.lit(-1)).alias("first"),
-            F.coalesce(F.max(F.when(expires, F.col("offset"))), F.lit(-1)).alias("last"),
+            F.expr("count(*) AS words"),
+            *[F.sum(name).alias(name) for name in changes],
+            F.expr("coalesce(min(first), -1) AS first"),
+            F.expr("coalesce(max(last), -1) AS last"),
         )
         .collect()
     )
-    return {
-        row["partition"]: {name: int(row[name]) for name in ("expired", "stamped", "forgotten", "first", "last")}
-        for row in counts
-    }
+    return Winners(
+        bitmaps=words.select("partition", "word", "latest", "due"),
+        words=sum(row["words"] for row in totals),
+        tombstone_counts={
+            row["partition"]: {name: int(row[name]) for name in (*changes, "first", "last")} for row in totals
+        },
+    )

@@ -36,13 +36,16 @@ class SegmentLayout:
 
 def read(log: TopicLog, end: LogEnd) -> SegmentLayout:
     """Read the segments at the version of ``end``."""
-    return read_with_count(open_log(log, end.version), end)[0]
+    bronze = open_log(log, end.version)
+    return assemble(_read_appended_segments(bronze, end, end.tails)[0], read_checkpoints(bronze), end)
 
 
 def read_with_count(bronze: TableReader, end: LogEnd) -> tuple[SegmentLayout, int]:
     """Read the segments, and the number of records in them, from a table pinned at the version of ``end``."""
-    appended, records = _read_appended_segments(bronze, end, end.tails, counting=True)
-    return assemble(appended, read_checkpoints(bronze), end), records
+    appended, batch_rows = _read_appended_segments(bronze, end, end.tails)
+    # Alone in a query, this count is answered from the files' statistics.
+    (stored,) = bronze.select("SELECT count(*) AS total FROM t WHERE `partition` >= 0 AND segment >= 0")
+    return assemble(appended, read_checkpoints(bronze), end), stored["total"] - batch_rows
 
 
 def read_available(log: TopicLog, end: LogEnd) -> tuple[SegmentLayout, dict[int, LakelogError]]:
@@ -129,31 +132,31 @@ def assemble(
 
 
 def _read_appended_segments(
-    bronze: TableReader, end: LogEnd, partitions: Collection[int], *, counting: bool = False
+    bronze: TableReader, end: LogEnd, partitions: Collection[int]
 ) -> tuple[dict[int, list[Segment]], int]:
-    """Return each partition's segments as their batch rows describe them, and the number of records present.
+    """Return each partition's segments as their batch rows describe them, and the number of those rows.
 
-    Without ``counting`` that number is 0, and Parquet's statistics skip the records.
+    Delta has no statistics of ``control``, but it counts the NULLs in ``timestamp``, which only control rows lack. So
+    the files without a batch row are not opened.
     """
-    kept = "true" if counting else "control IS NOT NULL"
     selected = ">= 0" if len(partitions) == len(end.tails) else f"IN ({format_sql_list(partitions)})"
     rows = bronze.select(f"""
-        SELECT `partition`, segment, count(*) - count(batch_offset) AS present, max(batch_offset) + 1 AS end_offset,
+        SELECT `partition`, segment, count(*) AS batch_rows, max(batch_offset) + 1 AS end_offset,
                sum(records) AS records, max_by(size, batch_offset) AS size, max(largest_ms) AS largest_ms,
                min_by(first_ms, timed_offset) AS first_ms, min_by(undated, timed_offset) AS undated,
                count(CASE WHEN largest_ms IS NULL AND records > 0 THEN 1 END) AS without_largest
         FROM (
-            SELECT `partition`, segment, CASE WHEN control IS NOT NULL THEN `offset` END AS batch_offset,
+            SELECT `partition`, segment, `offset` AS batch_offset,
                    CASE WHEN get_json_object(control, '$.first') IS NOT NULL THEN `offset` END AS timed_offset,
                    CAST(get_json_object(control, '$.records') AS BIGINT) AS records,
                    CAST(get_json_object(control, '$.octets') AS BIGINT) AS size,
                    CAST(get_json_object(control, '$.first') AS BIGINT) AS first_ms,
                    CAST(get_json_object(control, '$.largest') AS BIGINT) AS largest_ms,
                    get_json_object(control, '$.undated') = 'true' AS undated
-            FROM t WHERE `partition` {selected} AND segment >= 0 AND {kept}
+            FROM t WHERE `partition` {selected} AND segment >= 0 AND `timestamp` IS NULL AND control IS NOT NULL
         ) AS parsed GROUP BY `partition`, segment
     """)
-    described = {(row["partition"], row["segment"]): row for row in rows if row["end_offset"] is not None}
+    described = {(row["partition"], row["segment"]): row for row in rows}
     times = _read_largest_timestamps(bronze, {segment for segment, row in described.items() if row["without_largest"]})
     segments: dict[int, list[Segment]] = {}
     for (partition, base), row in sorted(described.items()):
@@ -161,7 +164,7 @@ def _read_appended_segments(
         first_ms = None if row["undated"] else row["first_ms"]
         segment = Segment(base, row["end_offset"], row["records"] or 0, row["size"] or 0, first_ms, largest_ms)
         segments.setdefault(partition, []).append(segment)
-    return segments, sum(row["present"] for row in rows)
+    return segments, sum(row["batch_rows"] for row in rows)
 
 
 def _read_largest_timestamps(bronze: TableReader, segments: Collection[tuple[int, int]]) -> dict[tuple[int, int], int]:

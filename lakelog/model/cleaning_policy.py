@@ -239,14 +239,3 @@ def group_segments(
         grouped[-1].append((index, segment))
         size += segment.octets
     return grouped
-
-
-def merge_offset_ranges(segments: Sequence[Segment]) -> list[tuple[int, int]]:
-    """Return the segments' offset ranges, merging adjacent ones. Gaps are excluded because they can be very large."""
-    ranges: list[tuple[int, int]] = []
-    for segment in sorted(segments, key=lambda segment: segment.base):
-        if ranges and ranges[-1][1] == segment.base:
-            ranges[-1] = (ranges[-1][0], segment.end)
-        else:
-            ranges.append((segment.base, segment.end))
-    return ranges

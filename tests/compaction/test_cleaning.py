@@ -12,7 +12,7 @@ import pytest
 from jobs.clean import main
 from lakelog import Lake, Merged, Topic
 from lakelog.api.operations import merge
-from lakelog.compaction import rewrite
+from lakelog.compaction import bitmaps, removals, rewrite
 from lakelog.errors import LogIncomplete, OffsetOutOfRange
 from tests.compaction.topics import AT_ONCE, DAY, read_latest
 from tests.conftest import NOON, CliResult, Clock
@@ -51,14 +51,15 @@ def make_records(numbers: list[int], *, deletes: float, seed: int) -> list[dict[
 
 @pytest.mark.long
 def test_clean_broadcasts_one_row_for_64_offsets(lake: Lake, clock: Clock, monkeypatch: pytest.MonkeyPatch) -> None:
-    select, broadcast = rewrite._select_winners, []
+    broadcast = []
 
-    def count_rows(*arguments: Any) -> Any:
-        rows = select(*arguments)
-        broadcast.append(rows.count())
-        return rows
+    def count_rows(rows: Any, count: int) -> Any:
+        assert rows.count() == count
+        broadcast.append(count)
+        return bitmaps.hint_join(rows, count)
 
-    monkeypatch.setattr(rewrite, "_select_winners", count_rows)
+    for module in (removals, rewrite):
+        monkeypatch.setattr(module, "hint_join", count_rows)
     topic = lake.create_topic("t", key="INT", value="INT", config=AT_ONCE)
     topic.append([{"key": key, "value": None if key in (63, 64, 191) else key} for key in range(200)])
     topic.append([{"key": key, "value": 0} for key in (0, 127, 128)])
@@ -68,7 +69,7 @@ def test_clean_broadcasts_one_row_for_64_offsets(lake: Lake, clock: Clock, monke
         topic.clean()
         assert {row["offset"] for row in read_log(topic)} == set(range(203)) - removed
         clock.tick(DAY)
-    assert broadcast == [4, 3]
+    assert broadcast == [4, 3, 3, 3], "the winners and the removed records of each clean"
 
 
 @pytest.mark.long

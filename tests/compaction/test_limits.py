@@ -47,11 +47,11 @@ def test_clean_resumes_after_failed_commit(
     monkeypatch.setattr(clean, "MAX_COMMIT_BYTES", 50)
     rewrite, runs = cleaner_rewrite.rewrite, []
 
-    def counted(log: Any, rows: Any, end: Any, run: Any, to: Any, **kwargs: Any) -> int:
+    def counted(log: Any, removals: Any, end: Any, run: Any) -> int:
         runs.append([segment.base for _, segment in run])
         if len(runs) == 2:
             raise Conflict("Commit conflict.")
-        return rewrite(log, rows, end, run, to, **kwargs)
+        return rewrite(log, removals, end, run)
 
     monkeypatch.setattr(cleaner_rewrite, "rewrite", counted)
     planned, cleaned = topic.plan_cleaning(), topic.clean()
@@ -81,9 +81,9 @@ def test_one_commit_rewrites_several_partitions(lake: Lake, monkeypatch: pytest.
     runs: list[list[tuple[int, int]]] = []
     rewrite = cleaner_rewrite.rewrite
 
-    def noted(log: Any, rows: Any, end: Any, run: Any, to: Any, **kwargs: Any) -> int:
+    def noted(log: Any, removals: Any, end: Any, run: Any) -> int:
         runs.append([(index, segment.base) for index, segment in run])
-        return rewrite(log, rows, end, run, to, **kwargs)
+        return rewrite(log, removals, end, run)
 
     monkeypatch.setattr(cleaner_rewrite, "rewrite", noted)
     topic = lake.create_topic("t", partitions=5, config=FULL)
@@ -170,7 +170,7 @@ def test_cleaner_metrics_before_and_after_clean(lake: Lake, clock: Clock, monkey
         raise AssertionError("records are read")
 
     with monkeypatch.context() as patched:
-        patched.setattr(cleaner_rewrite, "build_segment_filter", unwanted)
+        patched.setattr("lakelog.compaction.removals.build_segment_filter", unwanted)
         patched.setattr(version_retention.bronze, "read_records", unwanted)
         assert (topic.clean().records, topic.plan_cleaning().records) == (0, 0)
     assert read_versions(lake.root, "t") == tables, "a clean with nothing to do writes nothing"

@@ -6,6 +6,8 @@ from dataclasses import replace
 
 import pytest
 
+from lakelog.compaction.removals import RemovalCounts, Removals
+from lakelog.compaction.rewrite import plan_commits
 from lakelog.model.cleaning_policy import (
     Decision,
     PartitionLog,
@@ -13,7 +15,6 @@ from lakelog.model.cleaning_policy import (
     apply_byte_limit,
     decide,
     group_segments,
-    merge_offset_ranges,
 )
 from lakelog.model.config import TopicConfig
 
@@ -88,11 +89,13 @@ def test_commits_are_bounded_by_bytes_and_segments() -> None:
     )
 
 
-def test_offset_ranges_exclude_gaps() -> None:
-    """The gaps may contain any number of records, whose offsets must not be broadcast."""
-    first, second, third, fourth = make_log((2, 2, 30), (5, 2, 30), (7, 2, 30), (9, 2, 30)).closed
-    assert merge_offset_ranges([first, second, third, fourth]) == [(0, 9)]
-    assert merge_offset_ranges([fourth, first, second]) == [(0, 5), (7, 9)]
+def test_segments_that_keep_their_head_get_own_commits_in_log_order() -> None:
+    large = 1 << 30
+    segments = make_log((10, 10, 30), (20, 10, large), (30, 10, large), (40, 10, large), (50, 10, 30)).closed
+    firsts = {0: 9, 10: 16, 20: 29, 30: 35, 40: 49}
+    removals = Removals({(0, base): RemovalCounts(first=first) for base, first in firsts.items()})
+    commits = plan_commits([(0, segment) for segment in segments], removals, max_bytes=9 * large, max_segments=9)
+    assert [[segment.base for _, segment in commit] for commit in commits] == [[0], [10, 20], [30, 40]]
 
 
 def test_partition_over_budget_is_skipped() -> None:

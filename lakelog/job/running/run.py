@@ -281,8 +281,8 @@ def _run_steps(engines: Engines, request: RunRequest, state: _RunState, signals:
     if any(end < state.before["merged"][index] for index, end in state.before.get("ends", {}).items()):
         work.inspect(_require_current_log)
     _warn_of_older_latest_table(work, state.before)
-    if work.is_idle and (findings := work.previous["schedule"].get("cleaning")):
-        load_findings(work.reader.log, findings, state.before["bronze"], state.before["silver"])
+    if state.before and (findings := (work.previous.get("schedule") or {}).get("cleaning")):
+        work.inspect(lambda topic: load_findings(topic.log, findings, state.before["bronze"]))
     first_error: Exception | None = None
     allowed: Collection[str] = STEPS
     for step in STEPS:
@@ -415,7 +415,7 @@ def _load_previous_schedule(work: RunContext, held: Lease) -> None:
     # A new topic needs no maintenance yet. After a run that left no record of it, maintenance is due.
     start = work.reader.clock() if held.number == 1 else 0
     work.schedule = {"maintained_at": start, "vacuumed_at": start}
-    for name in ("maintained_at", "vacuumed_at", "compacted_version", "compared_at"):
+    for name in ("maintained_at", "vacuumed_at", "compacted_version", "compared_at", "expiry"):
         if name in earlier:
             work.schedule[name] = earlier[name]
 
@@ -443,7 +443,7 @@ def _describe_reverted(work: RunContext, after: TableState) -> dict[str, Any]:
 
 
 def _pass_on(work: RunContext, before: TableState, after: TableState) -> Schedule:
-    """Return the schedule for the next run. Drop the findings if the tables have changed since they were made."""
+    """Return the schedule for the next run. The topic is not idle if its tables have changed since the clean step."""
     is_current = work.checked == (after.get("bronze"), after.get("silver")) and before.get("epoch") == after["epoch"]
     schedule = work.schedule.copy()
     schedule["properties"] = select_reported((work.started or work.reader)._context.properties)
@@ -451,7 +451,6 @@ def _pass_on(work: RunContext, before: TableState, after: TableState) -> Schedul
         schedule["reverted"] = reverted
     if not is_current:
         schedule.pop("idle_until", None)
-        schedule.pop("cleaning", None)
         schedule.pop("sources", None)
     return schedule
 

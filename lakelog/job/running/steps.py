@@ -19,6 +19,7 @@ from lakelog.api.operations.compaction import cleaning
 from lakelog.api.operations.merge import confirm_merged
 from lakelog.api.operations.topics import reloading
 from lakelog.api.topic import Topic
+from lakelog.compaction.expiry import KnownExpiry
 from lakelog.compaction.findings import save_findings
 from lakelog.errors import Conflict, Damaged, LakelogError, NotReady, extend_message
 from lakelog.latest.erasure.erased_keys import LEFT_OUT
@@ -274,11 +275,13 @@ def recall_snapshot(work: RunContext, on_progress: ProgressCallback) -> StepResu
 
 def clean(work: RunContext, on_progress: ProgressCallback) -> StepResult:
     """Clean the log, unless its metadata shows that nothing is due or that the work can wait."""
-    idle = work.inspect(lambda topic: cleaning.confirm_clean(topic._context, horizon_ms=MAX_IDLE_MS))
+    known = KnownExpiry(**work.schedule["expiry"]) if "expiry" in work.schedule else None
+    idle = work.inspect(lambda topic: cleaning.confirm_clean(topic._context, horizon_ms=MAX_IDLE_MS, known=known))
     if idle is not None:
         work.schedule["idle_until"] = idle.until
         work.checked = idle.versions
-        if (found := save_findings(work.reader.log, *idle.versions)) is not None:
+        work.schedule["expiry"] = idle.expiry._asdict()
+        if (found := save_findings(work.reader.log, idle.versions[0], expiry=idle.expiry.at)) is not None:
             work.schedule["cleaning"] = found
         result = idle.plan
     else:

@@ -43,6 +43,7 @@ class Schedule(TypedDict, total=False):
     compared_at: int
     compacted_version: int
     cleaning: dict[str, Any]
+    expiry: dict[str, Any]
     # A copy of the log's properties, from which a repair restores them.
     properties: dict[str, str]
     # The input that a repaired log must keep out. See `topic_definition.report_reverted`.
@@ -147,7 +148,7 @@ class Run(Result):
         config: The lakelog.toml that was read. None if there was none or the run could not start.
         schedule: What the next run needs to tell cheaply which steps are due: ``sources`` (a digest of their state),
             ``idle_until``, ``maintained_at``, ``vacuumed_at``, ``compared_at`` (all in epoch milliseconds),
-            ``compacted_version`` and ``cleaning`` (what the clean step read).
+            ``compacted_version``, and ``cleaning`` and ``expiry`` (what the clean step read).
         published: The lag of the published table afterwards, with the fields of `PublishedStatus`, if there is one.
         history: The same for the history table.
         backlog: What each source still had to load afterwards: its ``source``, the ``unit`` and the ``count``. A

@@ -10,6 +10,7 @@ from lakelog.api.operations.merge import merge_all
 from lakelog.compaction import clean, retention
 from lakelog.compaction.cleaning_plan import CleaningPlan
 from lakelog.compaction.due import NothingToClean, confirm_nothing_due
+from lakelog.compaction.expiry import KnownExpiry
 from lakelog.compaction.roll import is_old, roll, simulate_roll
 from lakelog.compaction.winners import estimate_live_keys
 from lakelog.errors import Conflict, LakelogError
@@ -42,10 +43,12 @@ def plan_cleaning(context: TopicContext, *, force: bool, max_bytes: int | None, 
     )
 
 
-def confirm_clean(context: TopicContext, *, horizon_ms: int) -> NothingToClean | None:
+def confirm_clean(context: TopicContext, *, horizon_ms: int, known: KnownExpiry | None = None) -> NothingToClean | None:
     """Return the empty plan of a run's clean, or None if it may have work. This needs no Spark."""
     context.refresh()
-    return confirm_nothing_due(context.log, lambda: read_log_holds(context), now=context.clock(), horizon_ms=horizon_ms)
+    return confirm_nothing_due(
+        context.log, lambda: read_log_holds(context), now=context.clock(), horizon_ms=horizon_ms, known=known
+    )
 
 
 def clean_log(
@@ -80,7 +83,7 @@ def clean_log(
         rows = clean.load_winners(log, merged, current, ahead=False)
         live = estimate_live_keys(merged) if may_postpone else None
         plan = clean.plan(log, current, rows, merged.next, live_keys=live, force=force, max_bytes=max_bytes, now=now)
-        return clean.execute(log, plan, rows, lambda: _require_same_rule(context, log, merged))
+        return clean.execute(log, plan, lambda: _require_same_rule(context, log, merged))
 
     planned, errors = repeat_if_lost(context.name, compact)
     retired = moves.list_deleted_segments(before, starts)
