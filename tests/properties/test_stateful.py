@@ -2,8 +2,9 @@
 
 import pytest
 
-from tests.properties.stateful import checks
-from tests.properties.stateful.episode import STEP_MS, Episode
+from lakelog.metadata.progress import open_silver
+from tests.properties.stateful import checks, cleaning
+from tests.properties.stateful.episode import STEP_MS, Episode, encode
 from tests.properties.stateful.model import Message, Model
 from tests.properties.stateful.operations import OPERATIONS, follow_with_history
 from tests.properties.stateful.runner import run_episode
@@ -16,7 +17,7 @@ def play(episode, script):
         episode.clock.tick(STEP_MS)
         OPERATIONS[name].run(episode)
         follow_with_history(episode)
-        for check in (checks.status, checks.log, checks.latest, checks.published_history):
+        for check in (checks.status, checks.log, checks.latest, checks.published_history, cleaning.expired_deletes):
             check(episode)
     for check, _ in checks.CHECKS:
         check(episode)
@@ -47,6 +48,50 @@ def test_reverts_after_records_have_left_the_log(spark, tmp_path, seed):
         revert snapshot truncate append_natively merge revert revert
     """
     play(Episode(spark, tmp_path, seed, keys=12), script)
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("seed", [0, 3])
+def test_rebuilds_after_postponed_and_overdue_cleans(spark, tmp_path, seed):
+    episode = Episode(spark, tmp_path, seed, keys=60)
+    play(episode, "append_natively append_natively")
+    assert "postponed" in cleaning.run_with_a_lag(episode, steps=1000)
+    episode.clock.tick(20 * STEP_MS)
+    assert "max-compaction-lag" in cleaning.run_with_a_lag(episode, steps=10)
+    play(episode, "append_natively run_with_a_lag rebuild_latest append_natively run_with_a_lag rebuild_latest")
+    assert any(record.tombstone for record in episode.model.removed & episode.model.expirable)
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("retention", [0, STEP_MS])
+def test_a_version_outlasts_a_late_record_whose_clean_is_postponed(spark, tmp_path, retention):
+    episode = Episode(spark, tmp_path, seed=3, keys=20)
+    episode.topic.configure({"tombstone.version.retention.ms": retention})
+
+    def send(*messages):
+        episode.native.append(encode(messages))
+        for message in messages:
+            episode.model.append(message, episode.clock())
+
+    def run(lag):
+        episode.clock.tick(2 * STEP_MS)
+        cleaning.run_with_a_lag(episode, steps=lag)
+        cleaning.expired_deletes(episode)
+
+    def count_rows():
+        return len(open_silver(episode.native.log).select("SELECT bucket FROM t WHERE bucket >= 0"))
+
+    send(*(Message(key, {"rev": 1}) for key in episode.keys), Message(0, {"rev": 3}, tombstone=True))
+    run(lag=1)
+    send(Message(0, {"rev": 2}), *(Message(key, {"rev": 1}) for key in range(20, 80)))
+    run(lag=1000)
+    run(lag=1000)
+    cleaning.rebuild_latest(episode)
+    checks.latest(episode)
+    assert count_rows() == 80
+    run(lag=1)
+    run(lag=1)
+    assert count_rows() == 79, "the version goes once the late record has gone"
 
 
 @pytest.mark.long

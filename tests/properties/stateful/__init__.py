@@ -5,6 +5,7 @@
 | `model` | What the documentation promises. It imports nothing from lakelog. |
 | `operations` | The steps. Each one changes the topic and the model. |
 | `administration` | The steps of an administrator, which must change nothing |
+| `cleaning` | Runs that may postpone their clean, rebuilds, and the invariants of compaction |
 | `checks` | The comparisons that follow a step |
 | `episode` | A topic and its model |
 | `runner` | Chooses and runs the steps of a seed |

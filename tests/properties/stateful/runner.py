@@ -13,7 +13,7 @@ from typing import Any
 
 import pytest
 
-from tests.properties.stateful import administration  # noqa: F401 - registers its steps
+from tests.properties.stateful import administration, cleaning  # noqa: F401 - they register their steps
 from tests.properties.stateful.checks import CHECKS
 from tests.properties.stateful.episode import STEP_MS, Episode
 from tests.properties.stateful.operations import OPERATIONS, attach_history, follow_with_history
