@@ -35,6 +35,7 @@ from lakelog.latest.erasure.erased_versions import parse_version
 from lakelog.log.append_conditions import LOG_MOVED
 from lakelog.log.ledger import SourceToken
 from lakelog.metadata.tail import LogEnd
+from lakelog.model import derived
 from lakelog.model.config import LONG_MAX
 from lakelog.model.results.erasure import BROUGHT_BACK, DELETED_AGAIN, OLD_RECORDS
 from lakelog.model.spark_functions import F
@@ -120,11 +121,13 @@ class ErasureRule:
             rows = frames.checkpoint_lazily(request.rows).join(F.broadcast(limits), same, "left")
             is_old = self._select_is_old()
             is_stored = ~is_old & F.expr("NOT e_is_live AND problem IS NULL")
+            # Only a direct append keeps the values of a flagged record. See `_empty_deletes`.
+            is_published = derived.read_flagged()["keeps"].isNotNull() & F.lit(source is None)
             counts = frames.sum_columns(
                 rows,
                 old=is_old.cast("int"),
                 uncertain=(is_old & F.col("e_uncertain")).cast("int"),
-                back=(is_stored & ~_select_is_delete()).cast("int"),
+                back=(is_stored & (~_select_is_delete() | is_published)).cast("int"),
                 deletes=(is_stored & _select_is_delete()).cast("int"),
             )
         warnings = {
@@ -238,8 +241,13 @@ class ErasureRule:
         return is_old.eqNullSafe(True) & ~is_file_problem().eqNullSafe(True)
 
     def _empty_deletes(self, rows: DataFrame) -> DataFrame:
-        """Leave only the ordering columns in the deletes of erased keys, unless quality rules read deleted values."""
+        """Leave only the ordering columns in the deletes of erased keys, unless quality rules read deleted values.
+
+        In either case, a record that its source has flagged does not bring its row back.
+        """
         log = self.log
+        unmarked = derived.remove_headers(F.col("headers"), derived.FLAGGED)
+        rows = rows.withColumn("headers", F.when(~F.col("e_is_live"), unmarked).otherwise(F.col("headers")))
         if log.config.text("quality.suites") and log.config.text("quality.deletes") != "exempt":
             return rows
         value = F.col("value")

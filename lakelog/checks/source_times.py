@@ -1,7 +1,7 @@
 """Store in a header when each change happened at its source, for a topic that keeps its history.
 
-That is the time of its commit, or else the date in its file's name. The record's timestamp stays as it is, because
-ordering and compaction depend on it. `checks.sync` dates the records of a dump.
+That is the time in the source's flag of a delete, that of its commit, or else the date in its file's name. The record's
+timestamp stays as it is, because ordering and compaction depend on it. `checks.sync` dates the records of a dump.
 """
 
 from __future__ import annotations
@@ -17,6 +17,7 @@ from lakelog.ingest.files.file_order import RANK_PREFIX
 from lakelog.ingest.files.name_dates import read_dump_time
 from lakelog.ingest.identity import expand_glob, normalize_path
 from lakelog.ingest.request import CHANGED_AT, Request
+from lakelog.latest.soft_deletes import follows_source
 from lakelog.model import derived
 from lakelog.model.derived import records_times
 from lakelog.model.spark_functions import F
@@ -34,7 +35,7 @@ def is_wanted(attempt: Attempt) -> bool:
 
 def date_request(attempt: Attempt, request: Request) -> Request:
     """Add the header to each record whose time is known. A record's own timestamp goes before its file's date."""
-    texts = []
+    texts = [derived.format_time(derived.read_flagged()["micros"])] if follows_source(attempt.log) else []
     if CHANGED_AT in request.rows.columns:
         texts.append(derived.format_time(F.col(CHANGED_AT)))
     times = _list_file_times(attempt)

@@ -7,7 +7,9 @@ from collections import Counter
 from dataclasses import dataclass, replace
 from typing import TYPE_CHECKING
 
+from lakelog.checks import dump_deletes
 from lakelog.errors import NOTHING_WRITTEN, InvalidRecords
+from lakelog.ingest.inputs.flagged import IGNORED_VALUES
 from lakelog.ingest.inputs.tabular import get_column
 from lakelog.ingest.request import Request, list_warning_columns
 from lakelog.ingest.staging import spark as staging
@@ -30,6 +32,8 @@ OUTCOMES = ("inserted", "updated", "deleted", "unchanged", "late", "erased")
 # The outcome of an unchanged row that is appended because it has a later version, or because the dump gives its period
 # in the history an earlier start. It counts as unchanged.
 CONFIRMED = "confirmed"
+# The outcome of a flagged row that changes nothing, and is only counted for the warning `IGNORED_VALUES`.
+IGNORED = "ignored"
 
 
 @dataclass(frozen=True)
@@ -39,7 +43,8 @@ class Difference:
     Attributes:
         request: The new, changed and `CONFIRMED` rows, and a tombstone for each live key that the dump lacks.
             For a whole dump, also its late rows.
-        counts: The number of keys with each of the `OUTCOMES`.
+        counts: The number of keys with each of the `OUTCOMES`. A flagged row whose key is not live counts as inserted
+            or updated, if it changes the published table.
         live: The number of live rows before the dump.
         tied: The number of deletes that have the version of the row they delete.
         upserts: The inserted and updated rows, with their ``key`` and ``value``.
@@ -82,7 +87,10 @@ def compare_dump(
         rows = rows.withColumn("outcome", F.when((outcome == "inserted") & is_erased, "erased").otherwise(outcome))
     rows = frames.checkpoint_lazily(rows)
     flags = [F.count_if(name).alias(name) for name in ("was_live", "is_doubtful", "tied")]
+    ignored = get_column(rows, IGNORED_VALUES, "string")
+    flags += [F.count(ignored).alias("ignored"), F.max(ignored).alias("warning")]
     groups = rows.groupBy("outcome").agg(F.count("*").alias("keys"), *flags).collect()
+    rows = rows.filter(F.col("outcome") != IGNORED).drop(IGNORED_VALUES)
     dump.require_unchanged()
     counts = Counter({group["outcome"]: group["keys"] for group in groups})
     # The order of a dump's files does not matter.
@@ -91,6 +99,7 @@ def compare_dump(
     if counts["invalid"] or any(group["is_doubtful"] for group in groups):
         # A second pass locates invalid records and hazards, and finds the columns that an entire file lacks.
         warnings |= staging.stage_request(log, dump, now).warnings
+    warnings |= {group["warning"]: sum(other["ignored"] for other in groups) for group in groups if group["ignored"]}
     if counts["invalid"]:
         key_text = "to_json(key)" if log.types.key.typeName() == "struct" else "string(key)"
         (key,) = rows.filter("outcome = 'invalid'").selectExpr(f"min({key_text})").collect()[0]
@@ -116,14 +125,14 @@ def compare_dump(
         {name: counts[name] for name in OUTCOMES},
         live,
         sum(group["tied"] for group in groups),
-        upserts=rows.filter("outcome IN ('inserted', 'updated')"),
-        is_only_late={group["outcome"] for group in groups} - {"erased"} == {"late"},
+        upserts=rows.filter("outcome IN ('inserted', 'updated') AND NOT tombstone"),
+        is_only_late={group["outcome"] for group in groups} - {"erased", IGNORED} == {"late"},
     )
 
 
 def _add_dump_time(log: TopicLog, changes: DataFrame, dump_time: datetime.datetime | None) -> DataFrame:
     """Date the changes for the history. If a row's own timestamp is its version, that dates it already."""
-    text = F.lit("" if dump_time is None else dump_time.isoformat())
+    text = F.coalesce(derived.format_time(F.col("deleted_at")), F.lit(dump_time.isoformat() if dump_time else ""))
     if log.rule.uses_create_time(log.config):
         text = F.when(F.expr(f"repeats_version OR {derived.HAS_DERIVED_VERSION}"), text)
     return changes.withColumn("headers", derived.add_header(F.col("headers"), derived.DUMP_TIME, text))
@@ -153,6 +162,7 @@ def _classify_rows(
         (~F.col("tombstone")).alias("was_live"),
         derived.read_header(derived.VERSION).eqNullSafe(derived.CLOCK).alias("old_clock"),
         F.expr(build_starts_too_late_sql(log, dump_time)).alias("starts_too_late"),
+        dump_deletes.select_stored(log),
     )
     rows = new.withColumn("invalid", F.col("invalid") | repeated).join(old, ["partition", "key"], "full_outer")
 
@@ -162,25 +172,30 @@ def _classify_rows(
     same = F.expr(" <=> ".join(build_comparable_sql(side, log.types.value) for side in ("value", "old")))
     own = _select_own_version(log)
     is_newer = own.isNotNull() & F.coalesce(own > old_version, F.lit(True)) if own is not None else F.lit(False)
-    rows = rows.filter(
-        F.col("invalid") | (is_live != was_live) | (is_live & (~same | is_newer | F.col("starts_too_late")))
-    )
-    rows = rows.withColumn(CONFIRMED, is_live & was_live & same)
+    rows = rows.withColumn("reflags", ~was_live & dump_deletes.changes_flagged_row(log))
+    differs = (is_live != was_live) | (is_live & (~same | is_newer | F.col("starts_too_late"))) | F.col("reflags")
+    rows = rows.filter(F.col("invalid") | differs | get_column(rows, IGNORED_VALUES, "string").isNotNull())
+    rows = rows.withColumns({CONFIRMED: is_live & was_live & same, "deleted_at": dump_deletes.select_time(log)})
     rows = rows.withColumns(_assign_versions(log, is_live, now))
     loses = old_version.isNotNull() & ~F.coalesce(log.rule.version() >= old_version, F.lit(False))
     outcome = (
         F.when(F.col("invalid"), "invalid")
+        .when(F.col("reflags"), F.when(F.col("flagged_at").isNull(), "inserted").otherwise("updated"))
+        .when(~is_live & ~was_live, IGNORED)
         .when(loses, "late")
         .when(~is_live, "deleted")
         .when(F.col(CONFIRMED), CONFIRMED)
         .when(was_live, "updated")
         .otherwise("inserted")
     )
-    tied = ~is_live & old_version.isNotNull() & F.lit(log.rule.strategy in ("header", "column"))
+    has_tie = (log.rule.version() == old_version) & F.lit(log.rule.strategy in ("header", "column"))
+    tied = ~is_live & (was_live | F.col("reflags")) & has_tie
     added = {"outcome": outcome, "tied": tied}
     if log.rule.uses_create_time(log.config):
         added["repeats_version"] = log.rule.version() == old_version
-    return rows.withColumns(added).drop("old", "old_version", "old_clock", "starts_too_late", CONFIRMED)
+    return rows.withColumns(added).drop(
+        "old", "old_version", "old_clock", "starts_too_late", "flagged_at", "reflags", CONFIRMED
+    )
 
 
 def _select_own_version(log: TopicLog) -> Column | None:
@@ -198,8 +213,8 @@ def _assign_versions(log: TopicLog, is_live: Column, now: int) -> dict[str, Colu
     headers = derived.remove_headers(F.col("headers"), derived.PARTIAL, derived.VERSION, *derived.TIME_HEADERS)
     origin = F.when(F.col(CONFIRMED), derived.CONFIRMED)
     columns = {
-        "value": F.when(is_live, F.col("value")),
-        "timestamp": F.when(is_live & F.col("stamped"), F.col("timestamp")),
+        "value": F.when(is_live, F.col("value")).otherwise(dump_deletes.select_value(log)),
+        "timestamp": F.when(F.col("stamped"), F.col("timestamp")),
     }
     if rule.strategy == "timestamp":
         append_time = build_timestamp(now, "partition")
@@ -215,11 +230,6 @@ def _assign_versions(log: TopicLog, is_live: Column, now: int) -> dict[str, Colu
         inherits = old_version.isNotNull() & (~is_live | rule.version().isNull())
         headers = derived.add_header(headers, rule.header, F.when(inherits, encode_version(rule, old_version)))
         origin = origin.when(inherits & is_live, derived.INHERITED)
-    elif rule.strategy == "column":
-        # A tombstone carries only the ordering columns of the row that it deletes.
-        names = getattr(log.types.value, "names", [])
-        fields = [F.when(F.lit(name in rule.columns), F.col("old")[name]).alias(name) for name in names]
-        columns["value"] = columns["value"].otherwise(F.struct(*fields))
     return {**columns, "headers": derived.add_header(headers, derived.VERSION, origin)}
 
 
@@ -243,7 +253,7 @@ def _build_records(changes: DataFrame) -> DataFrame:
     """Return the changes as the rows of a request."""
     return changes.selectExpr(
         *("string(NULL) AS src", "0L AS block", "0L AS line", "monotonically_increasing_id() AS row_order"),
-        *("partition", "key", "value", "headers", "timestamp", "outcome = 'deleted' AS tombstone"),
+        *("partition", "key", "value", "headers", "timestamp", "tombstone IS NOT FALSE AS tombstone"),
         *("bigint(NULL) AS expected_offset", "string(NULL) AS problem", "string(NULL) AS raw"),
         *list_warning_columns(changes),
         *list_rule_input(changes),

@@ -5,6 +5,8 @@ Such a tombstone ranks like any other. It has the row's values in its ``value``,
 
 The ordering columns of the ``value`` are the version of the delete, and are NULL if it has none. If the row is to show
 other ordering values, the header `SHOWN_ORDER` has those as JSON.
+
+Under ``soft.delete.values=source``, a delete with the header `derived.FLAGGED` brings values and a time of its own.
 """
 
 from __future__ import annotations
@@ -17,7 +19,7 @@ from lakelog.latest.fold import add_ranks
 from lakelog.model import derived
 from lakelog.model.names import quote_identifier
 from lakelog.model.records import HEADERS
-from lakelog.model.soft_deletes import SETTING, Flag
+from lakelog.model.soft_deletes import SETTING, SOURCE, VALUES, Flag
 from lakelog.model.spark_functions import F
 from lakelog.model.topic_log import TopicLog
 from lakelog.model.widening import build_struct
@@ -28,15 +30,20 @@ if TYPE_CHECKING:
 DELETED = "lakelog.deleted"
 SHOWN_ORDER = "lakelog.deleted.order"
 KEY = ("partition", "key")
-MICROS = (
-    f"coalesce(try_cast(CAST(try_element_at(filter(headers, header -> header.key = '{DELETED}'), -1).value AS STRING)"
-    " AS BIGINT), unix_micros(`timestamp`))"
+MARKED_MICROS = (
+    f"try_cast(CAST(try_element_at(filter(headers, header -> header.key = '{DELETED}'), -1).value AS STRING) AS BIGINT)"
 )
+MICROS = f"coalesce({MARKED_MICROS}, unix_micros(`timestamp`))"
 
 
 def find_flag(log: TopicLog) -> Flag | None:
     """Return the column that flags deleted rows, or None if the topic has no soft deletes."""
     return Flag.parse(log.config.text(SETTING)) if hasattr(log.types.value, "names") else None
+
+
+def follows_source(log: TopicLog) -> bool:
+    """Return whether a row that the source flags gets the values and the time of the flagged record."""
+    return log.config.text(VALUES) == SOURCE and find_flag(log) is not None
 
 
 def build_is_soft_sql(row: str = "") -> str:
@@ -90,7 +97,28 @@ def drop_moved(shown: DataFrame) -> DataFrame:
 
 def remove_marks(headers: Column) -> Column:
     """Remove the headers of a soft delete."""
+    return derived.remove_headers(headers, DELETED, SHOWN_ORDER, derived.FLAGGED)
+
+
+def undo_carrying(log: TopicLog) -> dict[str, Column]:
+    """Select a tombstone's ``headers`` and ``value``, so that `carry_values` uses nothing that it has added before."""
+    value = F.col("value")
+    if follows_source(log):
+        keeps = derived.read_flagged()["keeps"]
+        fields = [
+            F.when(F.lit(name in log.rule.columns) | ~F.array_contains(keeps, name), value[name]).alias(name)
+            for name in _list_fields(log)
+        ]
+        value = F.when(keeps.isNotNull(), F.struct(*fields)).otherwise(value)
+    return {"headers": _remove_carried(F.col("headers")), "value": value}
+
+
+def _remove_carried(headers: Column) -> Column:
     return derived.remove_headers(headers, DELETED, SHOWN_ORDER)
+
+
+def _list_fields(log: TopicLog) -> list[str]:
+    return list(getattr(log.types.value, "names", ()))
 
 
 def mark_flagged(flag: Flag, column: str, headers: Column | None = None) -> Column:
@@ -113,7 +141,8 @@ def carry_values(log: TopicLog, records: DataFrame) -> DataFrame:
     """Add ``carried``, a struct of the ``value`` and the ``headers`` that make each tombstone a soft delete.
 
     Deliveries apply in turn, and the records of one delivery by their rank. A tombstone carries the values of the last
-    winner that had any. ``carried`` is NULL for an upsert, for a tombstone that loses, and for one of an unknown key.
+    winner that had any, which is the tombstone itself if its source has flagged a whole row. ``carried`` is NULL for an
+    upsert, for a tombstone that loses, and for one that has no values and an unknown key.
 
     Args:
         records: Valid records with their ``version``, an ``offset`` that orders a key's records, and a ``delivery``
@@ -130,34 +159,47 @@ def carry_values(log: TopicLog, records: DataFrame) -> DataFrame:
     def select_last(condition: Column, value: Column) -> Column:
         return F.last(F.when(wins & condition, value), ignorenulls=True).over(so_far)
 
+    flagged_type = f"struct<{derived.FLAGGED_FIELDS}>"
     rows = add_ranks(log, records).withColumns(
         {
             "wins": F.coalesce(F.col("rank") > F.max("rank").over(earlier), F.lit(True)),
             "shown": select_shown_value(log),
-            "micros": F.expr(MICROS),
+            "flagged": derived.read_flagged() if follows_source(log) else F.lit(None).cast(flagged_type),
         }
     )
+    keeps = F.col("flagged.keeps")
+    has_values = ~is_delete | is_soft() | keeps.isNotNull()
     rows = rows.withColumns(
         {
-            "last_row": select_last(~is_delete, F.col("value")),
-            # Without an upsert, the values are those of an earlier soft delete, or the record states them itself.
-            "stated": F.first(F.when(wins & is_soft(), F.struct("shown", "micros")), ignorenulls=True).over(so_far),
-            "follows_row": F.last(F.when(wins, ~is_delete), ignorenulls=True).over(earlier),
+            # Without an upsert, the first values are those of an earlier soft delete, or of a flagged record.
+            "creates_row": has_values & ~F.coalesce(F.bool_or(wins & has_values).over(earlier), F.lit(False)),
+            "has_upsert": F.bool_or(wins & ~is_delete).over(so_far),
+            "follows_upsert": F.last(F.when(wins, ~is_delete), ignorenulls=True).over(earlier),
         }
     )
-    has_row = F.col("last_row").isNotNull()
-    shown = F.coalesce("last_row", "stated.shown")
-    value = shown
+    sets_all = ~is_delete | F.col("creates_row")
+    shown = select_last(sets_all, F.col("shown"))
+    if follows_source(log):
+        # The struct tells a NULL that a record sets from a field that it leaves as it is.
+        cells = {
+            name: select_last(sets_all | ~F.array_contains(keeps, name), F.struct(F.col("shown")[name].alias("field")))
+            for name in _list_fields(log)
+        }
+        fields = F.struct(*[cell["field"].alias(name) for name, cell in cells.items()])
+        shown = F.when(select_last(has_values, F.lit(True)), fields)
+    rows = rows.withColumn("last_row", shown)
+    shown = value = F.col("last_row")
     for name in log.rule.columns:
-        own = F.when(has_row, F.col("value")[name]).otherwise(F.col("shown")[name])
-        newest = select_last(~is_delete | own.isNotNull(), F.struct(own.alias("field")))["field"]
+        own = F.when(F.col("has_upsert"), F.col("value")[name]).otherwise(F.col("shown")[name])
+        newest = select_last(sets_all | own.isNotNull(), F.struct(own.alias("field")))["field"]
         shown = shown.withField(quote_identifier(name), newest)
         value = value.withField(quote_identifier(name), F.col("value")[name])
-    # A repeated delete keeps the time of the first.
-    micros = F.when(has_row, select_last(is_delete & F.col("follows_row"), F.col("micros")))
-    rows = rows.withColumns({"shown": shown, "kept": value, "micros": micros.otherwise(F.col("stated.micros"))})
+    # A repeated delete keeps the time of the first, unless its source states another.
+    sets_time = is_delete & (F.col("follows_upsert") | F.col("creates_row") | F.col("flagged.micros").isNotNull())
+    micros = select_last(sets_time, F.coalesce(F.expr(MARKED_MICROS), "flagged.micros", F.unix_micros("timestamp")))
+    rows = rows.withColumns({"shown": shown, "kept": value, "micros": micros})
 
-    headers = derived.add_header(remove_marks(F.col("headers")), DELETED, F.col("micros").cast("string"))
+    headers = derived.add_header(_remove_carried(F.col("headers")), DELETED, F.col("micros").cast("string"))
     rows = rows.withColumn("marked", headers)
     headers = mark_shown_order(log, F.col("marked"), shown=F.col("shown"), value=F.col("kept"))
     carried = F.struct(F.col("kept").alias("value"), headers.alias("headers"))

@@ -561,6 +561,13 @@ SETTINGS: Mapping[str, Setting] = {
             " column has the time of the delete; blank = remove deleted rows",
         ),
         Setting(
+            soft_deletes.VALUES,
+            "",
+            soft_deletes.parse_values,
+            "values of a row that the source flags in soft.delete.column: source = those of the flagged record, and its"
+            " time; stored = those that the row had; blank = stored, with a warning",
+        ),
+        Setting(
             UNPUBLISHED_COLUMNS,
             "",
             str,

@@ -11,6 +11,13 @@
 `DUMP_TIME` has the time of the dump that a record came from, in ISO 8601, and is empty if that dump had no date.
 `CHANGE_TIME` has the time of any other change at its source: that of its commit, or the date of its file. Only the
 history uses these two.
+
+`FLAGGED` marks a delete that its source has flagged in the topic's ``soft.delete.column``. Its value is JSON with the
+fields of `FLAGGED_FIELDS`:
+
+- ``micros``: the time in that column, in microseconds since 1970, if it has one.
+- ``keeps``: the value fields that stay as they are if the key has a row. The record sets the others. If this is
+  missing, the record has no values, and sets only the ordering columns.
 """
 
 from __future__ import annotations
@@ -30,6 +37,8 @@ PARTIAL = "lakelog.partial"
 VERSION = "lakelog.version"
 DUMP_TIME = "lakelog.dump.time"
 CHANGE_TIME = "lakelog.change.time"
+FLAGGED = "lakelog.flagged"
+FLAGGED_FIELDS = "micros BIGINT, keeps ARRAY<STRING>"
 TIME_HEADERS = (DUMP_TIME, CHANGE_TIME)
 PARTIAL_FIELDS = "columns ARRAY<STRING>, ignore_nulls BOOLEAN, routed BOOLEAN"
 # The version is that of the key's previous record; the time of a sync; or that of an unchanged row in a dump.
@@ -89,3 +98,14 @@ def mark_partial(
     flags = (F.when(flag, True).alias(name) for name, flag in (("ignore_nulls", ignore_nulls), ("routed", routed)))
     text = F.to_json(F.struct(columns.alias("columns"), *flags), {"ignoreNullFields": "true"})
     return add_header(remove_headers(headers, PARTIAL), PARTIAL, F.when(condition, text))
+
+
+def read_flagged() -> Column:
+    """Parse the `FLAGGED` header in ``headers``. The result is NULL for any other record."""
+    return F.when(F.col("tombstone"), F.from_json(read_header(FLAGGED), FLAGGED_FIELDS))
+
+
+def mark_flagged(headers: Column, condition: Column, *, micros: Column, keeps: Column) -> Column:
+    """Add the `FLAGGED` header to the records that meet the condition."""
+    text = F.to_json(F.struct(micros.alias("micros"), keeps.alias("keeps")), {"ignoreNullFields": "true"})
+    return add_header(headers, FLAGGED, F.when(condition, text))

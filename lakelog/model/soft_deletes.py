@@ -1,4 +1,4 @@
-"""The setting ``soft.delete.column``, which names the column that flags a deleted row in the published table."""
+"""The settings of soft deletes: the column that flags a deleted row in the published table, and that row's values."""
 
 from __future__ import annotations
 
@@ -8,11 +8,16 @@ from typing import TYPE_CHECKING, Any, NamedTuple
 
 from lakelog.errors import NOTHING_WRITTEN, InvalidConfig
 from lakelog.model.hints import spell_option
+from lakelog.model.mapping import find_references
 
 if TYPE_CHECKING:
     from pyspark.sql.types import DataType
 
 SETTING = "soft.delete.column"
+# Whose values a row gets if the source sets the flag itself. Blank is `STORED` with a warning.
+VALUES = "soft.delete.values"
+SOURCE = "source"
+STORED = "stored"
 BOOLEAN = "boolean"
 # Spark's names of the types that the column can have. With the last two, it holds the time of the delete.
 TYPES = (BOOLEAN, "timestamp", "timestamp_ntz")
@@ -52,6 +57,10 @@ class Flag(NamedTuple):
         """Whether the column has the time of the delete, and NULL in a live row."""
         return self.type_name != BOOLEAN
 
+    def is_read_by(self, condition: str | None) -> bool:
+        """Return whether a condition reads a column of this name. If ``delete_when`` does, the source sets the flag."""
+        return any(path[0].lower() == self.name.lower() for path in find_references(condition))
+
     def build_spark_type(self) -> DataType:
         """Return the column's type."""
         from pyspark.sql.types import StructType
@@ -66,6 +75,13 @@ class Flag(NamedTuple):
 def normalize(text: str) -> str:
     """Return a value of the setting as it is stored. Raises `ValueError` if it is invalid."""
     return str(Flag.parse(text) or "")
+
+
+def parse_values(text: str) -> str:
+    """Return a value of ``soft.delete.values`` as it is stored. Raises `ValueError` if it is invalid."""
+    if (choice := text.strip().lower()) not in ("", SOURCE, STORED):
+        raise ValueError(f"must be {SOURCE} or {STORED}")
+    return choice
 
 
 def add_soft_delete(settings: Any, soft_delete: object) -> Any:
@@ -84,8 +100,10 @@ def add_soft_delete(settings: Any, soft_delete: object) -> Any:
         text = normalize(soft_delete)
     except ValueError as error:
         raise InvalidConfig(f"{option}: {error}.", effect=NOTHING_WRITTEN, setting=SETTING) from error
-    combined = {SETTING: text, **(settings or {})}
-    if combined[SETTING] not in (text, soft_delete):
+    # Only a flag without a type takes that of the source's column.
+    stated = f"{text} {BOOLEAN.upper()}" if soft_delete.lower().split()[1:] == [BOOLEAN] else text
+    combined = {SETTING: stated, **(settings or {})}
+    if combined[SETTING] not in (stated, text, soft_delete):
         raise InvalidConfig(
             f"{option} contradicts {SETTING}={combined[SETTING]}.",
             effect=NOTHING_WRITTEN,

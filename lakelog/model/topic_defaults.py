@@ -9,7 +9,7 @@ from __future__ import annotations
 from collections.abc import Mapping
 from typing import Any
 
-from lakelog.model import history_settings
+from lakelog.model import history_settings, soft_deletes
 from lakelog.model.config import (
     AUTO_VECTORS,
     HISTORY_TABLE,
@@ -45,14 +45,17 @@ REPLICATE: Mapping[str, str] = {UNKNOWN_COLUMNS: "add", PUBLISH: "true"}
 # A replica takes rows of any size that a database sends.
 REPLICATE_OVER_JDBC: Mapping[str, str] = {MAX_MESSAGE_BYTES: str(1 << 30)}
 
+# For a topic that starts with soft deletes.
+SOFT_DELETES: Mapping[str, Value] = {soft_deletes.VALUES: soft_deletes.SOURCE}
+
 # The settings that --history stands for.
 HISTORY: Mapping[str, Value] = {history_settings.KEEP: True, history_settings.TIME: True, HISTORY_TABLE: True}
 
 # For the reference: all that each command may set, and when a value differs.
 BY_COMMAND: Mapping[str, Mapping[str, Value]] = {
-    "init": {**INIT, **LIMITS},
-    "adopt": {**INIT, **ADOPT, **ADOPT_WITH_SOURCE, **LIMITS, PUBLISH: "TABLE"},
-    "replicate": {**REPLICATE, **PRIVATE_LATEST, **REPLICATE_OVER_JDBC, **LIMITS},
+    "init": {**INIT, **LIMITS, **SOFT_DELETES},
+    "adopt": {**INIT, **ADOPT, **ADOPT_WITH_SOURCE, **LIMITS, **SOFT_DELETES, PUBLISH: "TABLE"},
+    "replicate": {**REPLICATE, **PRIVATE_LATEST, **REPLICATE_OVER_JDBC, **LIMITS, **SOFT_DELETES},
 }
 EXCEPTIONS = {
     AUTO_VECTORS: "Not set if the topic has no published table, except by `init` in a catalog.",
@@ -61,6 +64,7 @@ EXCEPTIONS = {
     UNKNOWN_COLUMNS: "Not set by `adopt` without a source.",
     MAX_LAG: f"Raised to `{MIN_LAG}` or `{SNAPSHOT_RETENTION}` if one of them is longer.",
     MAX_MESSAGE_BYTES: "Only over JDBC.",
+    soft_deletes.VALUES: f"Only with `{soft_deletes.SETTING}`.",
 }
 
 
@@ -90,6 +94,12 @@ def choose_for_history(earlier: Mapping[str, Any]) -> dict[str, Any]:
     table = str(earlier.get(HISTORY_TABLE, "")).strip()
     is_named = table.lower() not in ("", "true", "false")
     return {name: value for name, value in HISTORY.items() if not (is_named and name == HISTORY_TABLE)}
+
+
+def choose_for_soft_deletes(given: Mapping[str, Any]) -> dict[str, Any]:
+    """Return the `SOFT_DELETES` settings if the ``given`` settings and defaults have a flag, apart from their own."""
+    has_flag = soft_deletes.Flag.parse(given.get(soft_deletes.SETTING, "")) is not None
+    return {name: value for name, value in SOFT_DELETES.items() if has_flag and name not in given}
 
 
 def choose_limits(given: Mapping[str, Any]) -> dict[str, Any]:

@@ -20,7 +20,7 @@ from lakelog.model.input_settings import ALL_COLUMNS, ALLOWED_HAZARDS, EXCEPT, H
 from lakelog.model.mapping import MAPPING_OPTIONS, RowMapping, find_references
 from lakelog.model.records import FLAT_FIELDS, UNUSED_FIELD, Types
 from lakelog.model.text import get_hinted_topic
-from lakelog.model.topic_defaults import MAX_LAG, choose_for_init, choose_limits
+from lakelog.model.topic_defaults import MAX_LAG, choose_for_init, choose_for_soft_deletes, choose_limits
 from lakelog.model.transform import INPUT_TYPES
 from lakelog.model.widening import build_struct
 from lakelog.publishing.target import SETTING, is_enabled
@@ -218,7 +218,7 @@ def build_section(
     content = {
         **types,
         "order_by": order[0] if len(order) == 1 else order,
-        "settings": {**settings, **choose_limits(defaults), **additions.settings},
+        "settings": {**settings, **choose_limits(defaults), **choose_for_soft_deletes(defaults), **additions.settings},
         "sources": [{**chosen.source_table, **additions.source}],
         "partitions": additions.partitions,
     }
@@ -261,8 +261,7 @@ def _derive_types(
     if marker and is_marker_read and marker.column not in (*keys, *order):
         del columns[marker.column]
     mapping = RowMapping.of(*map(source.get, MAPPING_OPTIONS))
-    if flag is not None and flag.name.lower() in [path[0].lower() for path in find_references(condition)]:
-        warnings += sample_checks.find_lost_delete_times(flag, mapping)
+    if flag is not None and flag.is_read_by(condition):
         # The flag of deleted rows takes the place of the source's own.
         columns = {
             name: kind for name, kind in columns.items() if name.lower() != flag.name.lower() or name in (*keys, *order)

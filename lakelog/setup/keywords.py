@@ -13,7 +13,7 @@ from lakelog.errors import NOTHING_WRITTEN, InvalidConfig, InvalidRequest
 from lakelog.ingest.messages.decoding import normalize_decode
 from lakelog.job.config.settings import to_toml_types
 from lakelog.job.config.source_options import parse_decode_option
-from lakelog.model import config
+from lakelog.model import config, soft_deletes
 from lakelog.model.config import did_you_mean
 from lakelog.model.toml_tables import SettingType, flatten_table
 from lakelog.model.toml_text import format_value
@@ -140,7 +140,9 @@ def parse_topic_settings(settings: object, folder: Path) -> dict[str, Any]:
         for name, value in flatten_table(to_toml_types(settings or {}))
     }
     resolved = config.parse(given)
-    return given if folder == Path.cwd() else resolved
+    # The flag stays as it was given, because it has no type to infer if it says BOOLEAN.
+    flag = {name: given[name] for name in given.keys() & {soft_deletes.SETTING}}
+    return given if folder == Path.cwd() else {**resolved, **flag}
 
 
 def join_names(keyword: str, names: object) -> str | None:

@@ -7,7 +7,7 @@ from collections.abc import Collection, Iterable, Iterator, Sequence
 from typing import TYPE_CHECKING, Any, NamedTuple
 
 from lakelog.latest.fresh import read_fresh_rows, read_topic_state
-from lakelog.latest.soft_deletes import is_soft
+from lakelog.latest.soft_deletes import follows_source, is_soft
 from lakelog.log.ledger import LedgerEntry
 from lakelog.log.loads import Appends
 from lakelog.model.equality import build_comparable_sql
@@ -157,7 +157,7 @@ def _exclude_delivered(log: TopicLog, rows: DataFrame, records: DataFrame) -> Da
 
 
 def _exclude_replayed(log: TopicLog, flagged: DataFrame, records: DataFrame) -> DataFrame:
-    """Leave out the soft deletes whose key has a valid delete, and an upsert with the values that they carry."""
+    """Leave out the soft deletes whose key has a valid delete, and a record with the values that they carry."""
     value_type: Any = log.types.value
     same = [
         " <=> ".join(
@@ -170,6 +170,9 @@ def _exclude_replayed(log: TopicLog, flagged: DataFrame, records: DataFrame) -> 
     valid = records.filter("problem IS NULL")
     is_delete = F.coalesce("tombstone", F.lit(False)) | F.col("value").isNull()
     upserts = valid.filter(~is_delete).join(valid.filter(is_delete).select("key"), "key", "left_semi")
+    if follows_source(log):
+        # A flagged record is both.
+        upserts = upserts.unionByName(valid.filter(is_delete & F.col("value").isNotNull()))
     upserts = upserts.selectExpr("key AS source_key", "value AS source_value")
     return flagged.join(
         upserts, F.expr(f"array_min(array({', '.join(['true', *same])})) AND key = source_key"), "left_anti"

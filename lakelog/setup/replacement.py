@@ -25,7 +25,7 @@ from lakelog.latest.views import find_reader_view
 from lakelog.log import ledger
 from lakelog.metadata.adoption import Takeover
 from lakelog.metadata.pause import parse_pause
-from lakelog.model import config, topic_defaults
+from lakelog.model import config, soft_deletes, topic_defaults
 from lakelog.model.declarations import TopicDeclaration
 from lakelog.model.hints import spell_option
 from lakelog.model.names import TableRef
@@ -165,7 +165,7 @@ class Replacement:
         return bool(names) and all(JSON_NAME.search(name) for name in names)
 
     def _settle_limits(self, derived: dict[str, Any]) -> dict[str, Any]:
-        """Fit a new topic's `LIMITS` to the lake's defaults. A replaced topic keeps the limits that it had."""
+        """Fit a new topic's `LIMITS` to the lake's defaults. A replaced topic keeps its own, and `SOFT_DELETES`."""
         given = self._request.settings
         wanted = (
             {} if self.old.uuid else topic_defaults.choose_limits({**self._lake._context.table.defaults(), **given})
@@ -176,6 +176,9 @@ class Replacement:
                 del settings[name]
             elif name == topic_defaults.MAX_LAG:
                 settings[name] = max(settings[name], wanted[name])
+        if self.old.settings.get(soft_deletes.SETTING) or soft_deletes.VALUES in self.old.settings:
+            for name in topic_defaults.SOFT_DELETES.keys() - given.keys():
+                settings.pop(name, None)
         return {**derived, "settings": settings}
 
     def record_options(self, derived: Mapping[str, Any]) -> dict[str, str]:

@@ -15,11 +15,9 @@ from lakelog.ingest.staging.row_hazards import TOTAL_LABEL
 from lakelog.ingest.values.scalars import compile_java
 from lakelog.ingest.values.texts import NO_FORMATS, is_number
 from lakelog.model.hints import name_invocation, name_option, replace_hint, spell_option, spell_options
-from lakelog.model.mapping import RowMapping, parse_output_name
 from lakelog.model.names import quote_identifier, quote_literal
 from lakelog.model.proposals import DeleteMarker, is_key_name, is_label_name, is_time_name, propose_order
 from lakelog.model.records import list_nested_types
-from lakelog.model.soft_deletes import Flag
 from lakelog.model.text import format_count
 
 if TYPE_CHECKING:
@@ -325,17 +323,6 @@ def _has_day_numbers(sample: Sample, name: str) -> bool:
 def _list_texts(sample: Sample, name: str) -> list[str]:
     """List a column's values that are not empty, as text."""
     return [str(row[name]) for row in sample.rows if row.get(name) not in (None, "")]
-
-
-def find_lost_delete_times(flag: Flag, mapping: RowMapping) -> list[str]:
-    """Warn if the time of the load would replace the times in a source's own column of the flag's name."""
-    if not flag.is_time or "_timestamp" in (parse_output_name(item).lower() for item in mapping.select):
-        return []
-    select = ", ".join([*(mapping.select or ["*"]), f"{flag.name} AS _timestamp"])
-    return [
-        f"{flag.name} will have the time at which a delete is loaded, and not the source's {flag.name}. To keep the"
-        f" source's time, use {spell_option('select', select)}."
-    ]
 
 
 def find_missed_deletes(marker: DeleteMarker, condition: str) -> list[str]:

@@ -16,12 +16,13 @@ from lakelog.api.operations.topics.declarations import apply_declarations
 from lakelog.errors import InvalidRequest
 from lakelog.job.config.after import require_known
 from lakelog.job.config.settings import Settings
+from lakelog.model import soft_deletes
 from lakelog.model.config import ALL_VECTORS
 from lakelog.model.dependencies import Dependencies
 from lakelog.model.results.previews import TransformPreview
 from lakelog.model.toml_tables import flatten_table
 from lakelog.model.topic_defaults import choose_for_history
-from lakelog.setup import history_setup, kept_options, kept_settings, lookups
+from lakelog.setup import history_setup, kept_options, kept_settings, lookups, source_flag
 from lakelog.setup.init import split_names
 from lakelog.setup.preview import preview_transform
 from lakelog.setup.replacement import Replacement, has_topic
@@ -217,7 +218,7 @@ def plan_setup(request: SetupRequest, course: Course) -> SetupPlan:
     Raises:
         InvalidRequest: The source cannot be sampled, a choice is missing, or the topic is set up differently already.
     """
-    request = _add_history(request, course.store)
+    request = _add_earlier_settings(request, course.store)
     try:
         section = course.draft(request)
     except InvalidRequest as error:
@@ -256,14 +257,16 @@ def _choose_after(request: SetupRequest, course: Course) -> Sequence[str] | None
     return given
 
 
-def _add_history(request: SetupRequest, store: Store) -> SetupRequest:
-    """Add the settings that ``--history`` stands for, and the topic's earlier ones, which those must respect."""
+def _add_earlier_settings(request: SetupRequest, store: Store) -> SetupRequest:
+    """Add the topic's earlier settings, which ``--history`` and ``--soft-delete`` respect, and settle those two."""
     earlier = dict(flatten_table(store.existing.get("settings", {})))
-    request = replace(request, earlier_settings=earlier)
-    if not (request.history or history_setup.needs_tracked_columns(request.settings)):
-        return request
-    if (store.has_session or request.start_over) and has_topic(store.open_lake(), request.topic):
+    has_history = request.history or history_setup.needs_tracked_columns(request.settings)
+    are_needed = request.start_over or (store.has_session and (has_history or soft_deletes.SETTING in request.settings))
+    if are_needed and has_topic(store.open_lake(), request.topic):
         earlier = {**store.open_lake().topic(request.topic)._context.settings, **earlier}
+    if request.infers_flag_type is None:
+        settings, is_open = source_flag.recall_type(request.settings, earlier)
+        request = replace(request, settings=settings, infers_flag_type=is_open)
     added = choose_for_history({**store.read_defaults(), **earlier}) if request.history else {}
     return replace(request, settings={**added, **request.settings}, earlier_settings=earlier)
 

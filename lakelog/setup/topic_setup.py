@@ -10,6 +10,8 @@ from pathlib import Path
 from typing import TYPE_CHECKING, Any, cast
 
 from lakelog.errors import NOTHING_WRITTEN, InvalidRequest
+from lakelog.ingest.inputs.tabular import flatten_type
+from lakelog.model import soft_deletes
 from lakelog.model.config import ALL_VECTORS, AUTO_VECTORS, HISTORY_COLUMNS
 from lakelog.model.hints import name_invocation, name_option, replace_hint, spell_option, spell_options
 from lakelog.model.mapping import find_references
@@ -17,7 +19,7 @@ from lakelog.model.records import format_ddl
 from lakelog.model.toml_tables import flatten_table
 from lakelog.model.transform import INPUT_TYPES
 from lakelog.model.widening import build_struct
-from lakelog.setup import history_setup, init
+from lakelog.setup import history_setup, init, source_flag
 from lakelog.setup.init import NONE, Choices
 from lakelog.setup.map_columns import propose_maps
 from lakelog.setup.mapped_sample import map_sample
@@ -26,7 +28,8 @@ from lakelog.setup.transformed_sample import transform_sample
 from lakelog.setup.value_formats import select_formats, settle_formats
 from lakelog.sources.configured import parse_source
 from lakelog.sources.files.dumps import ADVICE
-from lakelog.sources.sample import Additions, Proposal, Sample, Sampler
+from lakelog.sources.sample import Additions, Chosen, Proposal, Sample, Sampler
+from lakelog.storage import frames
 
 if TYPE_CHECKING:
     from pyspark.sql import SparkSession
@@ -57,6 +60,8 @@ class SetupRequest:
         in_catalog: The lake is a catalog schema, where the topic gets views.
         adopted: The table that the topic adopts, whose types replace the sampled types.
         after: The topics to load first, as the user has named them. None leaves that to a proposal.
+        infers_flag_type: The flag of deleted rows has no type yet, and takes that of the source's column. None until
+            the earlier settings have been read.
     """
 
     topic: str
@@ -77,6 +82,7 @@ class SetupRequest:
     in_catalog: bool = False
     adopted: ExistingTable | None = None
     after: Sequence[str] | None = None
+    infers_flag_type: bool | None = None
 
     @property
     def source(self) -> Source:
@@ -205,9 +211,14 @@ def derive_section(
             dialog.inform(note)
         return additions
 
-    section, warnings = init.build_section(
-        spark, sample, chosen, declare, {**defaults, **request.settings}, in_catalog=request.in_catalog
-    )
+    # A replacement keeps the flag that the command does not repeat.
+    kept = {name: value for name, value in request.earlier_settings.items() if name == soft_deletes.SETTING}
+    given = {**defaults, **kept, **request.settings}
+    section, warnings = init.build_section(spark, sample, chosen, declare, given, in_catalog=request.in_catalog)
+    flag = soft_deletes.Flag.parse(given.get(soft_deletes.SETTING, ""))
+    if flag is not None and flag.is_read_by(chosen.source_table.get("delete_when")) and request.adopted is None:
+        of_flag = _settle_flag(request, flag, chosen, (sample, unmapped), start_spark, defaults)
+        request = replace(request, settings={**request.settings, **of_flag})
     for warning in warnings:
         dialog.warn(warning)
     if request.deletion_vectors:
@@ -224,6 +235,37 @@ def derive_section(
     for warning in declared.rehearse(sample, {**section, "settings": {**defaults, **section.get("settings", {})}}):
         dialog.warn(warning)
     return section
+
+
+def _settle_flag(
+    request: SetupRequest,
+    flag: soft_deletes.Flag,
+    chosen: Chosen,
+    samples: tuple[Sample | DerivedTopic, Sample | DerivedTopic],
+    start_spark: Callable[[], SparkSession],
+    defaults: Mapping[str, Any],
+) -> dict[str, str]:
+    """Return the settings for a flag that the source sets itself, given its ``samples`` after and before ``select``."""
+    mapped, unmapped = samples
+    if isinstance(mapped, Sample) and isinstance(unmapped, Sample):
+        sample = mapped if source_flag.find_column(flag, mapped.schema) else unmapped
+        column = source_flag.find_column(flag, sample.schema)
+        is_stored = column is not None and column.name in chosen.order
+    else:
+        assert not isinstance(mapped, Sample)
+        sample = None
+        value = frames.parse_type(start_spark(), mapped.value, what="value")
+        column = source_flag.find_column(flag, build_struct(flatten_type("value", value)))
+        # The decoder of change messages needs the column's type.
+        is_stored = column is not None
+    settings = {}
+    if request.infers_flag_type:
+        settings[soft_deletes.SETTING] = str(source_flag.infer_type(flag, column, sample))
+    if column is not None and is_stored:
+        settings |= source_flag.exclude_column(
+            column.name, {**defaults, **request.earlier_settings, **request.settings}
+        )
+    return settings
 
 
 def _untrack_clocks(

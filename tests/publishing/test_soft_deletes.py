@@ -50,10 +50,16 @@ def publish(topic):
 
 @pytest.mark.parametrize(
     ("given", "stored"),
-    [(" gone ", "gone"), ("gone boolean", "gone"), ("deleted_at timestamp", "deleted_at TIMESTAMP"), ("none", "")],
+    [
+        (" gone ", "gone"),
+        ("gone boolean", "gone BOOLEAN"),
+        ("deleted_at timestamp", "deleted_at TIMESTAMP"),
+        ("none", ""),
+    ],
 )
 def test_the_option_stands_for_the_setting(given, stored):
     assert add_soft_delete({"history.keep": True}, given) == {"history.keep": True, SETTING: stored}
+    assert parse({SETTING: stored}) == {SETTING: stored.removesuffix(" BOOLEAN")}
 
 
 @pytest.mark.parametrize("given", ["gone INT", "a, b", "gone; DROP TABLE t", True])

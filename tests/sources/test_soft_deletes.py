@@ -1,12 +1,10 @@
 """Soft deletes from a folder of changes, from change events, and from Kafka's tombstones."""
 
 import datetime
-import re
 
 import pytest
 from deltalake import DeltaTable
 
-from lakelog import LakelogWarning
 from tests.conftest import NOON
 from tests.ingest.debezium.streams import append, create_vans, postgresql, van
 from tests.sources.kafka.test_moved_keys import build_kafka_frame
@@ -72,11 +70,7 @@ def test_the_flag_can_have_the_times_of_the_source(lake, tmp_path):
     folder.mkdir()
     (folder / "1.csv").write_text("id,name,deleted_at\n1,a,\n2,a,\n1,,2020-01-05T06:00:00Z\n")
     options = {"key_columns": "id", "order_by": "none", "delete_when": "deleted_at IS NOT NULL"}
-    options["soft_delete"] = "deleted_at TIMESTAMP"
-    with pytest.warns(LakelogWarning) as caught:
-        lake.init("people", folder, dry_run=True, **options)
-    (select,) = re.findall("source's time, use select='(.*?)'", " ".join(str(item.message) for item in caught))
-    lake.run(lake.init("people", folder, select=select, **options))
+    lake.run(lake.init("people", folder, soft_delete="deleted_at", **options))
     deleted = datetime.datetime(2020, 1, 5, 6, tzinfo=datetime.timezone.utc)
     assert read_rows(lake.topic("people"), "id", "name", "deleted_at") == [(1, "a", deleted), (2, "a", None)]
 

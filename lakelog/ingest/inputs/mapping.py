@@ -13,7 +13,8 @@ from lakelog.errors import NOTHING_WRITTEN, InvalidRequest, LakelogError
 from lakelog.ingest.columns import build_names_sql, fold_name, match_names
 from lakelog.ingest.files.csv import OTHER_WIDTH
 from lakelog.ingest.files.detection import DMS_OPERATION
-from lakelog.ingest.inputs import nested
+from lakelog.ingest.inputs import flagged, nested
+from lakelog.ingest.inputs.flagged import OwnFlag
 from lakelog.ingest.inputs.flattening import decode_records, expand_structs, flatten_records, infer_input
 from lakelog.ingest.inputs.json_lines import JsonLines
 from lakelog.ingest.inputs.origin_columns import add_origin_columns, restrict_inference
@@ -66,9 +67,15 @@ if TYPE_CHECKING:
 
 
 def apply_mapping(
-    source: TabularInput | RecordSource, mapping: RowMapping, types: Types, *, raw: bool, ignore_unknown: bool
+    source: TabularInput | RecordSource,
+    mapping: RowMapping,
+    types: Types,
+    *,
+    raw: bool,
+    ignore_unknown: bool,
+    own_flag: OwnFlag | None = None,
 ) -> TabularInput:
-    """Map the input to flat columns for a topic.
+    """Map the input to flat columns for a topic. With ``own_flag``, also apply `flagged.mark_rows`.
 
     Runs one Spark job for JSON and messages, a second for JSON with ``where``, and none for other input.
 
@@ -85,7 +92,7 @@ def apply_mapping(
             source, mapping, seen = _filter_lines(source, mapping, types, seen)
             is_filtered = True
     table, hidden = _apply_conditions(
-        source, mapping, types, seen, raw=raw, ignore_unknown=ignore_unknown, is_filtered=is_filtered
+        source, mapping, types, seen, raw=raw, ignore_unknown=ignore_unknown, is_filtered=is_filtered, own_flag=own_flag
     )
     targets = flatten_types(types)
     table = _select_columns(table, mapping, hidden, targets)
@@ -134,6 +141,7 @@ def _apply_conditions(
     ignore_unknown: bool = True,
     is_filtered: bool = False,
     probing: bool = False,
+    own_flag: OwnFlag | None = None,
 ) -> tuple[TabularInput, set[str]]:
     """Flatten the input, mark its deletes and filter it. Return it with the columns that ``*`` leaves out.
 
@@ -183,6 +191,10 @@ def _apply_conditions(
     if mapping.delete_when:
         matches = _build_condition(table, "delete_when", mapping.delete_when)
         table = _mark_doubtful_deletes(_mark_deletes(table, matches), mapping.delete_when, matches)
+        if own_flag is not None:
+            is_wanted = _build_condition(table, "where", mapping.where) if mapping.where else F.lit(True)
+            is_deleted = _is_valid(table) & matches
+            table = flagged.mark_rows(table, mapping, types, own_flag, is_deleted=is_deleted, is_wanted=is_wanted)
     if ABSENT in table.rows.columns and (table.origin.partial or UNAVAILABLE in table.origin.events):
         table = _reject_absent_operands(table, mapping)
     if mapping.where and not is_filtered:
@@ -507,7 +519,10 @@ def _select_columns(
                 operands = {name: nested.build_absence_sql(root, (*lift[0], name))}
             if operands and (is_partial or is_rename):
                 absences[name] = operands[min(operands)]
-            if is_rename:
+            if name == "_timestamp" and isinstance(field.dataType, StringType):
+                # A record's time has no declared type, so JSON delivers it as a string.
+                text.add(name)
+            elif is_rename:
                 text |= {name} if _find_columns(table, *earlier, expression) & table.text else set()
             elif (
                 isinstance(target, AtomicType)

@@ -111,11 +111,11 @@ class RowParser:
 
     def _plan_timestamp(self, name: str) -> Converter:
         source = self.columns.get(name, VOID).simpleString()
-        if source not in (*numbers.INTEGERS, "timestamp", "timestamp_ntz", "void"):
+        if source not in (*numbers.INTEGERS, "date", "timestamp", "timestamp_ntz", "void"):
             raise InvalidRequest(
                 f"Column {name} is {source}; a timestamp must be a TIMESTAMP or integer milliseconds since 1970."
             )
-        factor = 1000 if source in numbers.INTEGERS else 1
+        factor = 1000 if source in numbers.INTEGERS else MICROS_PER_DAY if source == "date" else 1
         return lambda row: row.get(name) and row[name] * factor
 
 

@@ -301,8 +301,8 @@ def convert_timestamp(
 ) -> tuple[Column, Column]:
     """Convert a column to a record's timestamp, and return it with its problem.
 
-    Accepts TIMESTAMP or integer milliseconds since 1970, and with ``text`` either one as a string. The type is None
-    if the input has no such column.
+    Accepts TIMESTAMP, DATE or integer milliseconds since 1970, and with ``text`` any of them as a string. The type is
+    None if the input has no such column.
 
     Raises:
         InvalidRequest: The column has any other type.
@@ -313,8 +313,8 @@ def convert_timestamp(
     if source in ("timestamp", "timestamp_ntz"):
         stamp = column if source == "timestamp" else interpret_as_utc(column)
         return stamp, find_timestamp_problem(F.lit(None).cast("string"), F.unix_millis(stamp))
-    if source in INTEGER_RANKS or source == "void":
-        ms = column.cast("bigint")
+    if source in INTEGER_RANKS or source in ("date", "void"):
+        ms = F.unix_date(column).cast("bigint") * 86_400_000 if source == "date" else column.cast("bigint")
         return from_ms(ms), find_timestamp_problem(F.lit(None).cast("string"), ms)
     if source == "string" and text:
         ms = column.try_cast("bigint")

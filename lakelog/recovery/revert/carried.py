@@ -9,7 +9,7 @@ from __future__ import annotations
 from typing import TYPE_CHECKING
 
 from lakelog.latest import silver
-from lakelog.latest.soft_deletes import KEY, carry_values, remove_marks
+from lakelog.latest.soft_deletes import KEY, carry_values, undo_carrying
 from lakelog.log.truncation import RowRange
 from lakelog.metadata.tail import LogEnd
 from lakelog.model.equality import build_comparable_sql
@@ -38,8 +38,8 @@ def find_corrections(log: TopicLog, target: Target, candidates: DataFrame) -> Da
     records = candidates.filter("NOT stored").withColumn("is_own", is_own)
     records = records.withColumn("is_later", F.col("tombstone") & (F.col("offset") > first_own))
     # What a later tombstone carries now is no evidence.
-    headers = F.when(F.col("is_later"), remove_marks(F.col("headers"))).otherwise(F.col("headers"))
-    records = _add_deliveries(log, target, records.withColumn("headers", headers))
+    own = {name: F.when(F.col("is_later"), given).otherwise(F.col(name)) for name, given in undo_carrying(log).items()}
+    records = _add_deliveries(log, target, records.withColumns(own))
 
     def play(rows: DataFrame, name: str, *columns: str) -> DataFrame:
         later = carry_values(log, rows).filter("is_later AND NOT is_own")

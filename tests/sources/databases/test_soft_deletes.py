@@ -1,10 +1,19 @@
 """A replica with soft deletes keeps the rows that have left the database, also when its columns change."""
 
+from pathlib import Path
+
 import pytest
 
 from tests.sources.databases.replicas import read_published, run
 
 pytestmark = [pytest.mark.integration, pytest.mark.long]
+FLAGGING_TOPIC = """
+root = "./lake"
+[topics.t]
+key = "id INT"
+value = "name STRING"
+settings = {"publish.table" = true, "soft.delete.column" = "deleted_at TIMESTAMP", "soft.delete.values" = "source"}
+"""
 
 
 def read_rows(*columns):
@@ -29,3 +38,17 @@ def test_deleted_rows_stay_through_a_rebuild(postgres, cli, here, slot):
     assert read_rows("id", "seats")[:2] == [(1, None), (2, 1)]
     run(cli, "compare t")
     run(cli, "verify t")
+
+
+def test_a_table_that_flags_its_own_rows(postgres, cli, here):
+    postgres.execute("CREATE TABLE t (id int PRIMARY KEY, name text, deleted_at timestamptz)")
+    postgres.execute("INSERT INTO t VALUES (1, 'a', NULL), (2, 'b', '2024-01-01 00:00Z'), (3, 'c', NULL)")
+    source = f'jdbc = "{postgres.url}", table = "t", user = "cdc", delete_when = "deleted_at IS NOT NULL"'
+    Path("lakelog.toml").write_text(f"{FLAGGING_TOPIC}sources = [{{{source}}}]\n")
+    run(cli, "apply")
+    run(cli, "run --all")
+    postgres.execute("UPDATE t SET name = 'z', deleted_at = '2024-01-04 00:00Z' WHERE id = 1")
+    run(cli, "run --all")
+    rows = [(key, name, time and time.day) for key, name, time in read_rows("id", "name", "deleted_at")]
+    assert rows == [(1, "z", 4), (2, "b", 1), (3, "c", None)]
+    run(cli, "compare t")

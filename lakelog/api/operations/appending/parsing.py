@@ -13,7 +13,7 @@ from lakelog.checks.check import Rewrite
 from lakelog.checks.known_keys import find_unused_columns, read_known_keys
 from lakelog.errors import NOTHING_WRITTEN, InvalidConfig, InvalidRequest
 from lakelog.ingest.columns import list_awaited, list_names
-from lakelog.ingest.inputs import fitting
+from lakelog.ingest.inputs import fitting, flagged
 from lakelog.ingest.inputs.drift import parse_with_drift
 from lakelog.ingest.inputs.json_lines import JsonLines
 from lakelog.ingest.inputs.mapping import apply_mapping
@@ -55,6 +55,7 @@ def parse_input(
     """
     raw = gate is not None and gate.rules.quarantine
     inferred = log.config.names(INFERRED)
+    own_flag = flagged.find_own_flag(log, mapping)
     if (
         policy == "add"
         and ALL_COLUMNS in inferred
@@ -71,7 +72,9 @@ def parse_input(
         ignore_unknown = policy == "ignore" and not awaited
         try:
             if mapping.transforms:
-                mapped = apply_mapping(source, mapping, types, raw=raw, ignore_unknown=ignore_unknown)
+                mapped = apply_mapping(
+                    source, mapping, types, raw=raw, ignore_unknown=ignore_unknown, own_flag=own_flag
+                )
             request, found = parse_with_drift(mapped, types, policy, raw=raw, awaited=awaited)
         except InvalidRequest as error:
             widened = fitting.widen_rejected_date(value, inferred, error)
@@ -102,6 +105,8 @@ def parse_input(
             request, value = parse(fitted)
         request = order_moved_keys(request, log.rule)
         wider = replace(log, types=Types(log.types.key, value))
+        if own_flag is not None:
+            request = flagged.mark_records(wider, request, mapping, own_flag)
         if gate is not None:
             gate.log = wider
         if isinstance(gate, AppendGate):
