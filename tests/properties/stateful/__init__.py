@@ -12,4 +12,10 @@
 
 To add an operation, write a function with ``@operation(weight)`` in `operations`. To compare something new, write one
 with ``@check(every)`` in `checks`. ``python -m tests.properties.stateful --help`` explores and replays seeds.
+
+The tables count as tiny, small and large in turn. Eight consecutive seeds cover the four ordering rules, with and
+without deletion vectors. A failure prints the command that repeats it, and keeps its lake and its list of steps.
+
+A refused revert fails the test unless the model expects that error. For example, it accepts LOG_INCOMPLETE only if a
+record that could replace the load's rows has been truncated, or compacted and then vacuumed.
 """
