@@ -12,5 +12,10 @@ that no pair is missing. `test_soft_incidents` plays the same operations on topi
 |---|---|
 | A source | ``SOURCES`` in `sources`, a feed in `feeds`, and ``FIXED`` in `sequences` |
 | An operation | A function in `operations`, a method of ``Episode``, and ``EVERY_OPERATION`` in `sequences` |
+| An option | ``OPTIONS`` and ``Layout`` in `options`, its flag in ``Terminal``, and ``DEALT`` in `sequences` |
 | A table for readers | A function of ``Model.shown``, and a comparison in ``Episode`` |
+
+The fixed sequences share the options, such as the history or a transform, so that each pair of options meets in CI. The
+step ``idle`` sends what must change no row, such as an empty file or a resend. ``EXEMPT_OPTIONS`` and
+``EXEMPT_DELIVERIES`` have the reasons for the gaps.
 """
