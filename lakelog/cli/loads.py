@@ -127,7 +127,7 @@ def _print_reverted(result: Reverted, *, line: Callable[[str], None] = output.pr
     if result.derived:
         keys = _join_first([output.format_cell(key) for key in result.derived_keys], result.derived)
         output.print_message(
-            f"Warning: later partial updates or syncs relied on the load for {format_count(result.derived, 'key')},"
+            f"Warning: later updates or syncs relied on the load for {format_count(result.derived, 'key')},"
             f" whose rows may still be wrong: {keys}. Use --json for the list, and load those rows or the dump again."
         )
 

@@ -65,7 +65,7 @@ class Reverted(Result):
         removed: The number of keys that go.
         samples: Up to 20 of those keys, each with ``key``, ``change``, and its value ``before`` and ``after``.
         derived: The number of keys for which a later partial update, corrected file or sync of some keys relied on
-            the load's values. Their rows may still be wrong.
+            the load's values, or whose kept, insert-only or change-only columns did. Their rows may still be wrong.
         derived_keys: Up to 10,000 of those keys.
         readers: Consumer groups that have read the load. They are notified on their next read.
         snapshots: Snapshots that contain the load. They are kept, and restoring one brings the load back.

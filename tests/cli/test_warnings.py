@@ -205,7 +205,7 @@ def test_warning_about_a_correction_under_a_partial_update(expect, spark):
     topic = Lake(spark, "./lake").topic("t")
     topic.append(write("1.csv", "id,item,rev", "1,blot,1"))
     topic.append([{"id": 1, "rev": 2}], partial=True)
-    expect("revert t 1.csv --yes", "later partial updates or syncs relied on the load")
+    expect("revert t 1.csv --yes", "later updates or syncs relied on the load")
     expect(f"append t {write('1.csv', 'id,item,rev', '1,bolt,1', '2,nut,1')}", "skipped for later partial updates")
 
 

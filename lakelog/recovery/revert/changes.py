@@ -27,7 +27,7 @@ from lakelog.model.retry import raise_if_locked
 from lakelog.model.spark_functions import F
 from lakelog.model.topic_log import TopicLog
 from lakelog.model.widening import widen_column
-from lakelog.recovery.revert import carried
+from lakelog.recovery.revert import carried, filled_columns
 from lakelog.recovery.revert import evidence as finder
 from lakelog.recovery.revert.evidence import Evidence
 from lakelog.recovery.revert.kept import Kept, count_kept, mark_kept, redate_kept, takes_dump_times
@@ -104,7 +104,7 @@ class Changes:
         ]
 
     def collect_derived_keys(self, log: TopicLog) -> list[Any]:
-        """Collect the keys for which a later partial update, dump or correction relied on the load."""
+        """Collect the keys for which a later update, dump or correction relied on the load."""
         if not self.counts["derived"]:
             return []
         rows = self.keys.filter("derived").select("key").orderBy("key").limit(MAX_DERIVED_KEYS)
@@ -180,6 +180,7 @@ def _rank_keys(log: TopicLog, state: TopicState, target: Target, evidence: Evide
         keys = _compare(log, state, target, candidates, single_task=small)
         keys = keys.withColumn("replaces", F.col("replaces") & F.lit(not evidence.settled))
         keys = keys.withColumns({"change": F.expr(VISIBLE_CHANGE), "derived": F.expr(_build_derived_sql(log, target))})
+        keys = filled_columns.mark_derived(log, target, candidates, keys)
         corrections = None
         if find_flag(log) is not None and evidence.settled:
             # The records that would give the right values are missing.

@@ -2,11 +2,38 @@
 
 from __future__ import annotations
 
+import re
+
 import pytest
 
-from tests.recovery.revert.lakes import append, compact, create, vacuum
+from lakelog import LakelogWarning
+from tests.recovery.revert.lakes import append, compact, create, read, vacuum
 
 pytestmark = pytest.mark.long
+
+
+@pytest.mark.required
+def test_an_insert_only_value_of_the_load_is_reported_and_the_advice_corrects_it(lake):
+    topic = create(lake, {"insert.only.columns": "v"})
+
+    def load(v, keys):
+        return topic.append([{"id": key, "v": v, "rev": 1} for key in keys])
+
+    load("first", [1])
+    bad = load("bad", [1, 2, 3])
+    load("good", [1, 2])
+    topic.merge()
+    with pytest.warns(LakelogWarning, match="does not correct v") as warned:
+        assert topic.revert(bad).derived_keys == [{"id": 2}]
+    assert read(topic) == {1: "first", 2: "bad"}
+
+    unset, restore = re.findall(r"lake\.topic.*?}\)", " ".join(str(warning.message) for warning in warned))
+    eval(unset, {"lake": lake})
+    topic.refresh()
+    load("good", [2])
+    eval(restore, {"lake": lake})
+    assert lake.topic("t").config.text("insert.only.columns") == "v"
+    assert dict(topic.latest(fresh=True).select("id", "v").collect()) == {1: "first", 2: "good"}
 
 
 def test_partial_updates_are_reported_after_the_load_was_compacted(lake):

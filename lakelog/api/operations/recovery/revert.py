@@ -22,7 +22,7 @@ from lakelog.model.retry import Attempts
 from lakelog.model.snapshot_id import is_on_epoch_history
 from lakelog.model.text import format_count
 from lakelog.model.warning import warn
-from lakelog.recovery.revert import entries, steps
+from lakelog.recovery.revert import entries, filled_columns, steps
 from lakelog.recovery.revert.changes import KINDS, Changes, compute_changes
 from lakelog.recovery.revert.overwrites import describe_later_overwrites
 from lakelog.recovery.revert.periods import count_changed_periods
@@ -69,8 +69,9 @@ def revert_loads(context: TopicContext, names: Sequence[str], *, dry_run: bool, 
         result = replace(_add_counts(context, result, committed or changes), version=version)
         LOGGER.info("%s: reverted %s of %s", log.name, format_count(result.records, "record"), ", ".join(result.loads))
         if result.derived:
-            message = "%s: later partial updates or dumps relied on the load for %s. See Reverted.derived_keys."
+            message = "%s: later updates or dumps relied on the load for %s. See Reverted.derived_keys."
             LOGGER.warning(message, log.name, format_count(result.derived, "key"))
+            filled_columns.warn_of_fixed_columns(log)
         return replace(result, source=steps.format_source(intent))
 
 
