@@ -2,6 +2,7 @@
 
 import datetime
 import random
+from dataclasses import replace
 from pathlib import Path
 
 import pyarrow
@@ -57,15 +58,26 @@ class Loads:
         self.records = {}
 
     def append(self, count):
+        """Append a load. Its first and last record have keys of their own, so a wrong range of offsets shows."""
         records = [draw_record(self.draw, self.history, key) for key in self.draw.choices(KEYS, k=count)]
+        row = next(record for record in records if not record.deletes)
+        records[0], records[-1] = (replace(row, key=(1000 + len(self.records), end)) for end in ("first", "last"))
         appended = self.native.append([self._encode(record) for record in records])
         self.records |= zip(range(*appended.offsets[0]), records, strict=True)
         return appended
 
     def revert(self, appended):
-        self.topic.revert(appended.batch, publish=True)
+        """Revert a load, and check the counts of the result."""
+        before = self._find_live()
+        result = self.topic.revert(appended.batch, publish=True)
         for offset in range(*appended.offsets[0]):
             del self.records[offset]
+        after = self._find_live()
+        assert (result.added, result.removed) == (len(after.keys() - before), len(before.keys() - after))
+        assert result.changed == sum(before[key] is not after[key] for key in before.keys() & after)
+
+    def _find_live(self):
+        return {record.key: record for _, record in self.model.latest().values() if not record.deletes}
 
     def _encode(self, record):
         return {
@@ -84,15 +96,14 @@ class Loads:
         return select_value(self.history.encode_value(record.value))
 
     def assert_rows(self, rows):
-        winners = [record for _, record in self.model.latest().values() if not record.deletes]
-        expected = {record.key: [self._select_value(record)] for record in winners}
+        expected = {key: [self._select_value(record)] for key, record in self._find_live().items()}
         assert_same_by_key(group_by_key(rows, select_value), expected)
 
-    def assert_periods(self, rows):
+    def assert_periods(self, rows, end=None):
         def describe(period):
             return self._select_value(self.records[period.offset]), *period[1:]
 
-        periods = expect_periods(self.history, self.records.items())
+        periods = expect_periods(self.history, list(self.records.items())[:end])
         expected = {key: sorted(map(describe, own), key=repr) for key, own in periods.items()}
         actual = group_by_key(rows, lambda row: (select_value(row), *to_period(row | {"_offset": None})[1:]))
         assert_same_by_key(actual, expected)
@@ -101,9 +112,16 @@ class Loads:
         self.assert_rows(read_table(self.topic, "published"))
         self.assert_periods(read_table(self.topic, "history"))
 
-    def assert_fresh_without_spark(self):
-        self.assert_rows(pyarrow.table(self.native.latest(fresh=True).toArrow()).to_pylist())
-        self.assert_periods(pyarrow.table(self.native.history(fresh=True).toArrow()).to_pylist())
+    def assert_unmerged(self, merged):
+        """Check that only fresh reads show the records after the first ``merged``, with Spark and without it."""
+
+        def to_rows(frame):
+            return pyarrow.table(frame.toArrow()).to_pylist()
+
+        for reader in (self.topic, self.native):
+            self.assert_rows(to_rows(reader.latest(fresh=True)))
+            self.assert_periods(to_rows(reader.history()), end=merged)
+        self.assert_periods(to_rows(self.native.history(fresh=True)))
 
 
 @pytest.mark.parametrize(
@@ -120,7 +138,7 @@ def test_loads_and_a_revert_are_published(lake, monkeypatch, history, settings):
     topic.publish()
     bad = loads.append(250)
     loads.append(250)
-    loads.assert_fresh_without_spark()
+    loads.assert_unmerged(merged=400)
     topic.merge()
     assert topic.publish().method == "incremental"
     loads.assert_published()
