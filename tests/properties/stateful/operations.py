@@ -595,6 +595,11 @@ def maintain(episode):
     episode.topic.maintain()
 
 
+@operation(0.3, when=lambda episode: episode.model.merged)
+def maintain_fully(episode):
+    episode.topic.maintain(full=True)
+
+
 @operation(0.6, when=lambda episode: len(episode.types) < 5)
 def add_column(episode):
     episode.types[episode.create_name("c")] = "INT"
