@@ -1490,8 +1490,9 @@ class Topic(Discoverable):
             print(topic.clean(force=True).records)
 
         Cost: a merge, two metadata reads and a scan of the latest table's flags. If there is anything to remove, also
-        two passes over the affected segments (one commit per 64 MB), two small files per partition and one MERGE for
-        tombstones. Appends can run concurrently, but may have to be retried while old segments are dropped.
+        two passes over the affected segments (on a local disk, one commit per 64 MB), two small files per partition
+        and one MERGE for tombstones. Appends can run concurrently, but may have to be retried while old segments are
+        dropped.
         """
         if dry_run:
             return self.plan_cleaning(force=force, max_bytes=max_bytes, roll_idle=roll_idle)
