@@ -24,6 +24,7 @@ from lakelog.model.snapshot_id import find_common_end
 from lakelog.model.spark_functions import F
 from lakelog.model.topic_log import TopicLog
 from lakelog.storage import frames, history, tables
+from lakelog.storage.joins import hint_shuffle
 from lakelog.storage.small_table import SmallTable
 
 if TYPE_CHECKING:
@@ -56,7 +57,7 @@ def save_versions(log: TopicLog, end: LogEnd, below: Mapping[int, int]) -> None:
         barriers = records.filter(log.rule.is_barrier()).groupBy(*KEY).agg(F.max("offset").alias("barrier"))
         limit = build_lookup([below.get(index, 0) for index in range(log.partitions)], F.col("partition"))
         leaving = records.filter(F.col("version").isNotNull() & (F.col("offset") < limit))
-        deleted = leaving.join(barriers.hint("merge"), KEY).filter("`offset` < barrier")
+        deleted = leaving.join(hint_shuffle(barriers), KEY).filter("`offset` < barrier")
         highest = deleted.groupBy(*KEY).agg(F.max(F.struct("version", "offset", "epoch", "batch")).alias("top"))
         rows = frames.checkpoint_lazily(
             highest.select(
@@ -115,7 +116,7 @@ def drop_forgotten(log: TopicLog) -> None:
         return
     known = tables.read(log.spark, log.silver).filter("bucket >= 0").select(_select_digest(log))
     own = stored.filter(F.col("uuid") == log.uuid).select("uuid", "digest").distinct()
-    forgotten = frames.checkpoint_lazily(own.join(known.hint("merge"), "digest", "left_anti"))
+    forgotten = frames.checkpoint_lazily(own.join(hint_shuffle(known), "digest", "left_anti"))
     same = "t.uuid = s.uuid AND t.digest = s.digest"
     retry_on_conflict(
         versions.table, lambda: tables.merge(forgotten, versions.table, on=same, clauses="WHEN MATCHED THEN DELETE")

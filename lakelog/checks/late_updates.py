@@ -18,6 +18,7 @@ from lakelog.model.equality import build_comparable_sql
 from lakelog.model.names import quote_identifier, quote_literal
 from lakelog.model.spark_functions import F
 from lakelog.storage import frames
+from lakelog.storage.joins import hint_shuffle
 
 if TYPE_CHECKING:
     from pyspark.sql import DataFrame
@@ -54,7 +55,7 @@ def flag_lost_values(log: TopicLog, request: Request, records: DataFrame) -> Req
         "late.key = rival.key AND late.`partition` = rival.`partition` AND rival.version > late.version"
         " AND coalesce(array_contains(rival.assigned, late.name), true)"
     )
-    lost = late.alias("late").join(rivals.alias("rival").hint("merge"), is_replaced, "left_anti")
+    lost = late.alias("late").join(hint_shuffle(rivals.alias("rival")), is_replaced, "left_anti")
     count, names = lost.agg(F.count_distinct("row_order"), F.collect_set("name")).collect()[0]
     if not count:
         return request

@@ -19,6 +19,7 @@ from lakelog.model.records import build_size_sql
 from lakelog.model.spark_functions import F
 from lakelog.model.topic_log import TopicLog
 from lakelog.storage import frames
+from lakelog.storage.joins import hint_batch
 from lakelog.storage.statement import plan_once
 
 if TYPE_CHECKING:
@@ -88,7 +89,7 @@ class KeySet:
     def hint_join(self, rows: DataFrame) -> DataFrame:
         """Tell Spark how to join rows that are no larger than the keys: by a broadcast if small, else by a shuffle."""
         is_small = self.count <= BROADCAST_MAX_ROWS and self.octets <= BROADCAST_MAX_BYTES
-        return rows.hint("broadcast" if is_small else "merge")
+        return hint_batch(rows, can_broadcast=is_small)
 
     def match(self, rows: DataFrame) -> DataFrame:
         """Keep the rows that have one of the keys. Only the keys are ever broadcast. With none, nothing is read."""

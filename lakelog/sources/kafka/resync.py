@@ -31,6 +31,7 @@ from lakelog.sources.kafka import reader as kafka_reader
 from lakelog.sources.kafka.compaction import Cleanup
 from lakelog.sources.protocol import Source
 from lakelog.storage import frames, tables
+from lakelog.storage.joins import hint_shuffle
 
 if TYPE_CHECKING:
     from pyspark.sql import DataFrame
@@ -125,7 +126,7 @@ def _find_missing_rows(topic: Topic, source: KafkaSettings, connection: Connecti
             records = decode_messages(topic, messages, decoding, source, only_keys=True)
             records = frames.checkpoint_lazily(records.select("key", "problem"))
         invalid = records.filter("problem IS NOT NULL")
-        rows = rows.join(records.select("key").hint("merge"), "key", "left_anti")
+        rows = rows.join(hint_shuffle(records.select("key")), "key", "left_anti")
     return _Missing(frames.checkpoint_lazily(rows.select("partition", "offset")), invalid)
 
 

@@ -23,6 +23,7 @@ from lakelog.sources.table.key_scan import filter_by_ranges
 from lakelog.sources.table.versions import align_columns
 from lakelog.storage import frames
 from lakelog.storage.change_feed import Changes
+from lakelog.storage.joins import hint_shuffle
 
 if TYPE_CHECKING:
     from pyspark.sql import Column, DataFrame
@@ -173,7 +174,7 @@ def select_new_rows(changes: Changes) -> DataFrame:
         rows.select(F.struct("*").alias(ROW)).withColumn(KEY, content)
         for rows in (align_columns(changes.removed, added), added)
     )
-    return after.join(before.select(KEY).hint("merge"), KEY, "left_anti").select(f"{ROW}.*")
+    return after.join(hint_shuffle(before.select(KEY)), KEY, "left_anti").select(f"{ROW}.*")
 
 
 def has_repeated_keys(rows: DataFrame, types: Types, mapping: RowMapping) -> bool:

@@ -68,6 +68,13 @@ class VersionFacts(Facts):
         return self._history
 
     def has_repeated_keys(self, version: int) -> bool:
+        unique = self._position.unique_versions
+        commit = self._position.commits.get(version)
+        # Removing rows repeats no key, so a series of deletes groups the table's keys only once.
+        if version - 1 in unique and commit is not None and commit.kind is Kind.REMOVAL:
+            unique.add(version)
+        if version in unique:
+            return False
         has_any = False
         with versions.tolerate_expiry(self._source.ref, f"look for repeated keys in version {version}"):
             rows = self.read_table(version)
@@ -75,6 +82,8 @@ class VersionFacts(Facts):
                 has_any = input_keys.has_repeated_keys(rows, self._topic.types, self._source)
             else:
                 has_any = changes.has_repeated_keys(rows, self._topic.types, self._source.mapping)
+            if not has_any:
+                unique.add(version)
         return has_any
 
     def removes_rows(self, span: Span) -> bool:

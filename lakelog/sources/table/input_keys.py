@@ -21,6 +21,7 @@ from lakelog.sources.table.settings import TableSettings
 from lakelog.sources.table.versions import align_columns
 from lakelog.storage import frames
 from lakelog.storage.change_feed import Changes
+from lakelog.storage.joins import hint_shuffle
 
 if TYPE_CHECKING:
     from pyspark.sql import DataFrame
@@ -40,7 +41,7 @@ def find_removed_keys(changes: Changes, table: DataFrame, types: Types, source: 
         for rows in (changes.removed, changes.added, table)
     )
     with translate_mapping_errors(source.mapping):
-        candidates = removed.join(added.hint("merge"), KEY, "left_anti").dropDuplicates([KEY])
+        candidates = removed.join(hint_shuffle(added), KEY, "left_anti").dropDuplicates([KEY])
         candidates = frames.checkpoint_lazily(candidates, ordered=False)
         keys = KeySet.collect(candidates.select(F.col(KEY).alias("key")), types.key)
         if not keys.count:

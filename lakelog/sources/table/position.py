@@ -48,6 +48,7 @@ class TablePosition:
         warned: What the source has warned of so far. See `guesses`.
         former_version: Before the first load, the last version that was read under a former name of the source.
         skipped: The versions that were reverted in the topic that this one has replaced. See `reverted`.
+        unique_versions: The versions in which this read has found that no key repeats. It grows with the read.
     """
 
     identity: str
@@ -60,6 +61,7 @@ class TablePosition:
     warned: Collection[str] = ()
     former_version: int | None = None
     skipped: Collection[int] = ()
+    unique_versions: set[int] = field(default_factory=set, compare=False)
 
     def is_whole_read(self, version: int) -> bool:
         """Return whether a pending version is loaded by reading all rows of the table."""

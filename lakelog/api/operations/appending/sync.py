@@ -46,6 +46,7 @@ from lakelog.model.transform import Deliveries
 from lakelog.model.widening import widen_column
 from lakelog.recovery.revert.dumps import find_last_dump
 from lakelog.storage import frames, tables
+from lakelog.storage.joins import hint_shuffle
 
 if TYPE_CHECKING:
     from pyspark.sql import DataFrame
@@ -150,7 +151,7 @@ def _drop_repeated_rows(log: TopicLog, late: Request, end: LogEnd) -> Request:
         stored = stored.withColumn(
             "value", widen_column(stored["value"], stored.schema["value"].dataType, log.types.value)
         )
-        if late.rows.select(identity).join(stored.select(identity).hint("merge"), "identity", "left_anti").isEmpty():
+        if late.rows.select(identity).join(hint_shuffle(stored.select(identity)), "identity", "left_anti").isEmpty():
             return replace(late, rows=late.rows.limit(0), is_whole_dump=False)
     return late
 
