@@ -1,4 +1,9 @@
-"""Examine a topic's sources for the columns that no comparison with another job's table can use."""
+"""Examine a topic's sources for the columns that no comparison with another job's table can use.
+
+The user's function or ``select`` is evaluated twice on a sample, and the function's query plan is searched for today's
+date. A key is never proposed, nor is a column that repeats the values of an input column. An ordering column is
+proposed only if it really changes from one evaluation to the next, or is the clock itself.
+"""
 
 from __future__ import annotations
 
