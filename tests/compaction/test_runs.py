@@ -18,6 +18,7 @@ from tests.compaction.topics import DAY
 from tests.job.catalogs import act_as_another_process, create_schema
 from tests.job.runs import run
 from tests.scale.metrics import record_stages
+from tests.scale.test_large_batches import record_broadcasts
 
 pytestmark = pytest.mark.long
 CONFIG = {"compaction.strategy": "timestamp", "max.compaction.lag.ms": 30 * DAY}
@@ -125,9 +126,11 @@ def test_a_clean_of_many_commits_scans_the_latest_table_once(lake, spark, monkey
     monkeypatch.setattr(clean, "MAX_COMMIT_SEGMENTS", 1)
     monkeypatch.setattr(limits, "BROADCAST_MAX_ROWS", limit)
 
-    with record_stages(spark.sparkContext) as stages:
+    with record_stages(spark.sparkContext) as stages, record_broadcasts(spark) as broadcasts:
         assert topic.clean().records == 20
 
+    # Each commit also broadcasts the one row of its guard.
+    assert max(broadcasts) == (keys // 64 + 1 if limit else 1)
     read = sum(task.inputMetrics().recordsRead() for tasks in stages.values() for task in tasks)
     assert read < 3.5 * keys, "the latest table once, and the log to count and to rewrite"
     assert read_offsets(topic) == [offset for offset in range(keys + 20) if offset >= keys or offset % 1000]
