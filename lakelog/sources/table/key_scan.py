@@ -54,10 +54,11 @@ def _find_input(mapping: RowMapping, name: str) -> str:
     if named:
         rename = parse_rename(named[-1])
         return rename[0] if rename else ""
-    # The fields of a struct become columns too.
-    lifts = [lift for item in items if (lift := parse_lift(item))]
-    may_be_nested = any(output is None for _, output in lifts) or "key" in map(fold_name, map(parse_output_name, items))
-    return "" if may_be_nested else name
+    if not mapping.keeps_all_columns or name.lower() in mapping.excluded:
+        return ""
+    # An item without a name may give any column, and the fields of a key or a value become columns too.
+    may_compute = any(fold_name(parse_output_name(item)) in ("", "key", "value") for item in items)
+    return "" if may_compute or any(map(parse_lift, items)) else name
 
 
 def _has_same_values(source: DataType, target: DataType) -> bool:
