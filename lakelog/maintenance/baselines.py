@@ -27,7 +27,8 @@ class Baseline(NamedTuple):
         offsets: The merged offset of each partition when the table's order was last checked.
         counted: The sum of the merged offsets when the rows that have changed since then were last counted.
         purged_at: A time before which no row was hidden by a deletion vector that the table still has.
-        files: The number of files after that check.
+        table: Delta's id of the table, to which the following fields apply.
+        files: The number of its files after that check.
         layout: Names the layout that the table was to have. Another one calls for a check.
         z_order: The columns of the owner's Z-order, which is kept here because the table's history expires.
         z_order_bytes: The size of the owner's files, or 0 if that is unknown.
@@ -36,6 +37,7 @@ class Baseline(NamedTuple):
     offsets: list[int]
     counted: int
     purged_at: int
+    table: str = ""
     files: int = 0
     layout: str = ""
     z_order: list[str] | None = None

@@ -81,8 +81,8 @@ class PublishedTable(KeyedTable):
 
     @property
     def layout(self) -> str:
-        """Add the table's identity and ``publish.layout`` to the name."""
-        return f"{super().layout} {self.log.config.text(PUBLISHED_LAYOUT)} {self.facts.detail['id']}"
+        """Add ``publish.layout`` to the name."""
+        return f"{super().layout} {self.log.config.text(PUBLISHED_LAYOUT)}"
 
     def find_z_order(self, known: ZOrder | None) -> ZOrder | None:
         """Look in the table's history first, because the owner may have chosen other columns since."""

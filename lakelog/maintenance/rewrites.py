@@ -29,7 +29,7 @@ from lakelog.model.topic_defaults import MAX_LAG
 from lakelog.model.topic_log import TopicLog
 from lakelog.publishing.owner_layout import ZOrder
 from lakelog.snapshots.retention import DAY_MS
-from lakelog.storage import history, table_properties, tables
+from lakelog.storage import purging, table_properties, tables
 from lakelog.storage.catalog import build_restricted_error, skip_if_restricted
 
 # A table is sorted once this fraction of its rows has changed. Over time, each change is thus written six times.
@@ -89,11 +89,19 @@ class Rewrites:
 
     def _maintain(self, table: KeyedTable, baseline: Baseline) -> Baseline:
         """Rewrite what is due in a table, and return its new baseline."""
+        if baseline.table != table.facts.detail["id"]:
+            # The owner's Z-order and the number of files were those of another table, if of any.
+            baseline = Baseline(
+                baseline.offsets,
+                counted=baseline.counted,
+                purged_at=baseline.purged_at,
+                table=table.facts.detail["id"],
+                files=table.facts.files,
+                layout=table.layout,
+            )
         z_order = table.find_z_order(ZOrder(baseline.z_order, baseline.z_order_bytes) if baseline.z_order else None)
         if z_order is not None:
             baseline = baseline._replace(z_order=z_order.columns, z_order_bytes=z_order.file_bytes)
-        if not baseline.layout:
-            baseline = baseline._replace(layout=table.layout, files=table.facts.files)
         offsets = baselines.list_offsets(self._progress)
         is_due = self.full or _has_lost_layout(table, baseline, offsets)
         if not is_due and self._may_have_changed(table, baseline, sum(offsets)):
@@ -158,11 +166,12 @@ class Rewrites:
             is_purged = is_purged or self._sort(table, z_order, force=True)
             is_purged = is_purged or (not is_limited and self._purge_files(table))
             if not is_purged:
-                raise build_restricted_error(table.table, history.CANNOT_PURGE)
+                raise build_restricted_error(table.table, purging.CANNOT_PURGE)
         return is_purged
 
     def _purge_files(self, table: KeyedTable) -> bool:
-        files = history.purge_files(self.log.spark, table.table)
+        is_clustered = "clustering" in table.facts.detail["tableFeatures"]
+        files = purging.purge_files(self.log.spark, table.table, is_clustered=is_clustered)
         self._count(table, *(files or (0, 0)))
         return files is not None
 

@@ -23,7 +23,8 @@ def can_wait(facts: TableFacts) -> bool:
 
     It cannot if its owner keeps old files for less than a week, or if it writes so much that they would pile up.
     """
-    if (parse_delta_interval_ms(facts.detail["properties"].get(RETENTION)) or INTERVAL_MS) < INTERVAL_MS:
+    retention = parse_delta_interval_ms(facts.detail["properties"].get(RETENTION))
+    if retention is not None and retention < INTERVAL_MS:
         return False
     written = 0
     for commit in facts.commits:

@@ -51,8 +51,8 @@ def find_z_order(commits: Iterable[Any]) -> ZOrder | None:
 
 
 def list_stored_columns(definition: Definition, z_order: ZOrder) -> list[str]:
-    """Quote the columns of a Z-order that the table still has."""
-    stored = set(map(str.lower, definition.schema.names))
+    """Quote the columns of a Z-order that the table still has. Delta rejects a partition column."""
+    stored = set(map(str.lower, definition.schema.names)) - set(map(str.lower, definition.partitioned_by))
     paths = [(name,) if name.lower() in stored else find_references(name)[0] for name in z_order.columns]
     return [".".join(map(quote_identifier, path)) for path in paths if path[0].lower() in stored]
 

@@ -4,29 +4,23 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING
 
-from lakelog.model.names import TableRef, quote_identifier
+from lakelog.model.names import TableRef
 from lakelog.model.spark_functions import F
-from lakelog.storage.catalog import build_restricted_error
 from lakelog.storage.commits import (
     build_tag_conf,
     create_commit_tag,
     find_untagged_restore,
     find_version_by_tag,
-    get_commit_tag,
     read_version_if_untagged,
 )
 from lakelog.storage.statement import ignore_retention, lock_for_commit, override_conf, plan_once, small_statement
-from lakelog.storage.tables import build_version_query, overwrite, read, read_detail, read_history, translate_errors
+from lakelog.storage.tables import build_version_query, overwrite, read, translate_errors
 
 if TYPE_CHECKING:
     from pyspark.sql import DataFrame, Row, SparkSession
 
 # By default Spark lists directories with thousands of tasks, which takes a minute even for a small table.
 LISTING_CONF = {"spark.sql.sources.parallelPartitionDiscovery.parallelism": "4"}
-# The tasks of Delta 4.4's REORG ask for the session, which only an executor inside the driver has.
-NO_SESSION_ON_EXECUTOR = "No active or default Spark session found"
-CANNOT_PURGE = "this version of Delta can purge its deleted rows only in a Spark session with a local master"
-MIN_REWRITTEN_FILE_BYTES = 16 << 20
 MIN_FILE_SIZE = "spark.databricks.delta.optimize.minFileSize"
 MAX_FILE_SIZE = "spark.databricks.delta.optimize.maxFileSize"
 
@@ -135,80 +129,24 @@ def optimize(
     statement = f"OPTIMIZE {table.sql()}{f' WHERE {where}' if where else ''}"
     if z_order:
         statement += f" ZORDER BY ({', '.join(z_order)})"
-    return _count_files(_commit(spark, table, statement, user_metadata, conf))
+    return count_files(run_maintenance(spark, table, statement, user_metadata, conf))
 
 
-def _count_files(result: list[Row]) -> tuple[int, int]:
+def count_files(result: list[Row]) -> tuple[int, int]:
+    """Return the numbers of files (removed, added) in the result of OPTIMIZE or REORG."""
     metrics = result[0]["metrics"]
     return int(metrics["numFilesRemoved"]), int(metrics["numFilesAdded"])
 
 
-def purge(spark: SparkSession, table: TableRef) -> None:
-    """Rewrite the files that have deletion vectors, so that no live file contains a deleted row.
-
-    Raises:
-        Conflict: Another writer changed the same files. The table is unchanged.
-        InvalidRequest: This Spark cannot rewrite them (CATALOG_RESTRICTED).
-    """
-    if purge_files(spark, table) is None and not _was_just_rewritten(spark, table):
-        _rewrite_all_files(spark, table)
-
-
-def purge_files(spark: SparkSession, table: TableRef) -> tuple[int, int] | None:
-    """Rewrite only the files that have deletion vectors, and return their numbers (removed, added).
-
-    Return None if this Delta cannot do that on a cluster.
-    """
-    try:
-        return _count_files(_commit(spark, table, f"REORG TABLE {table.sql()} APPLY (PURGE)", None))
-    except Exception as error:
-        if NO_SESSION_ON_EXECUTOR not in str(error):
-            raise
-        return None
-
-
-def _rewrite_all_files(spark: SparkSession, table: TableRef) -> None:
-    """Rewrite a table without changing a row. Without ZORDER, OPTIMIZE skips a file that it cannot combine."""
-    detail = read_detail(spark, table)
-    column = _choose_order_column(read(spark, table).drop(*detail["partitionColumns"]))
-    if column is None or "clustering" in detail["tableFeatures"]:
-        raise build_restricted_error(table, CANNOT_PURGE)
-    file_bytes = max(MIN_REWRITTEN_FILE_BYTES, detail["sizeInBytes"] // max(1, detail["numFiles"]))
-    conf = {
-        MAX_FILE_SIZE: str(file_bytes),
-        "spark.databricks.delta.optimize.zorder.checkStatsCollection.enabled": "false",
-    }
-    _commit(spark, table, f"OPTIMIZE {table.sql()} ZORDER BY ({column})", None, conf)
-
-
-def _choose_order_column(rows: DataFrame) -> str | None:
-    """Return the first field of the key, or else the first column, that has a simple type."""
-    from pyspark.sql.types import AtomicType, VariantType
-
-    for column in sorted(rows.schema, key=lambda column: column.name != "key"):
-        name = quote_identifier(column.name)
-        fields = {f"{name}.{quote_identifier(field.name)}": field for field in getattr(column.dataType, "fields", ())}
-        for path, field in (fields or {name: column}).items():
-            if isinstance(field.dataType, AtomicType) and not isinstance(field.dataType, VariantType):
-                return path
-    return None
-
-
-def _was_just_rewritten(spark: SparkSession, table: TableRef) -> bool:
-    """Return whether `_rewrite_all_files` made the newest commit, and so all files. An erasure purges twice."""
-    commit = read_history(spark, table, 1)[0]
-    is_ordered = (commit["operationParameters"] or {}).get("zOrderBy", "[]") != "[]"
-    return is_ordered and bool(get_commit_tag(commit)) and commit["readVersion"] == commit["version"] - 1
-
-
 def vacuum(spark: SparkSession, table: TableRef, *, user_metadata: str | None = None, lite: bool = False) -> None:
     """VACUUM a table, always with its own retention. Cost: lists all of its files, or with ``lite`` reads its log."""
-    _commit(spark, table, f"VACUUM {table.sql()}{' LITE' if lite else ''}", user_metadata, LISTING_CONF)
+    run_maintenance(spark, table, f"VACUUM {table.sql()}{' LITE' if lite else ''}", user_metadata, LISTING_CONF)
 
 
-def _commit(
+def run_maintenance(
     spark: SparkSession, table: TableRef, statement: str, metadata: str | None, conf: dict[str, str] | None = None
 ) -> list[Row]:
+    """Run a statement that changes no row, with lakelog's commit ``metadata``, and return its result."""
     settings = {**(conf or {}), **build_tag_conf(create_commit_tag(metadata))}
     with lock_for_commit(spark, table), translate_errors(table), override_conf(spark, settings):
         return spark.sql(statement).collect()

@@ -12,7 +12,7 @@ from deltalake import DeltaTable, write_deltalake
 
 from lakelog import local_session
 from lakelog.model.names import TableRef
-from lakelog.storage import history
+from lakelog.storage import purging
 from lakelog.storage.local_spark.startup import LOOPBACK
 from tests.cluster.servers import run_standalone_cluster
 from tests.races.processes import REPOSITORY
@@ -22,7 +22,7 @@ def drive(master, path):
     spark = local_session(master=master, memory="1g", config={**LOOPBACK, "spark.executor.memory": "1g"}, brief=True)
     table = TableRef(path=path)
     spark.sql(f"DELETE FROM {table.sql()} WHERE id = 1").collect()
-    history.purge(spark, table)
+    purging.purge(spark, table, is_clustered=False)
 
 
 @pytest.mark.integration

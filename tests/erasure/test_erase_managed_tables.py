@@ -25,14 +25,14 @@ DAY = 86_400_000
 
 @pytest.mark.long
 def test_hidden_rows_are_purged_where_executors_cannot_run_reorg(lake, monkeypatch):
-    commit = history._commit
+    commit = history.run_maintenance
 
     def commit_on_a_cluster(spark, table, statement, *arguments):
         if statement.startswith("REORG"):
             raise RuntimeError("Job aborted: [INTERNAL_ERROR] No active or default Spark session found")
         return commit(spark, table, statement, *arguments)
 
-    monkeypatch.setattr(history, "_commit", commit_on_a_cluster)
+    monkeypatch.setattr(history, "run_maintenance", commit_on_a_cluster)
     topic = create_customers(lake, deletion_vectors=True, publish_deletion_vectors=True)
     put(topic, k1="secret", k2="b")
     published = TableRef(path=topic.publish().table)

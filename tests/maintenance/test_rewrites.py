@@ -13,7 +13,7 @@ from lakelog.maintenance import baselines, facts, small_files, vacuuming
 from lakelog.maintenance.baselines import Baseline
 from lakelog.model.config import ALL_VECTORS
 from lakelog.publishing import target
-from lakelog.storage import history, table_properties
+from lakelog.storage import history, purging, table_properties
 from lakelog.storage.file_changes import FileChanges
 from tests.serverless import simulate_serverless
 from tests.table_sizes import set_table_size
@@ -82,6 +82,7 @@ def test_a_baseline_is_read_as_it_was_stored():
         ([build_commit(1, "WRITE", numFiles=9, numOutputBytes=10**9)], None, True),
         ([build_commit(1, "WRITE", numFiles=9, numRemovedFiles=9, numOutputBytes=10**9)], None, False),
         (build_merges(0, 1), "interval 6 days", False),
+        (build_merges(0, 1), "interval 0 hours", False),
         (build_merges(0, facts.RECENT_COMMITS), None, False),
     ],
 )
@@ -190,7 +191,7 @@ def test_where_reorg_fails_on_executors_a_purge_sorts(lake, clock, monkeypatch, 
     topic = create_orders(lake)
     change(topic, 1, range(ROWS - 1, ROWS))
     topic.maintain()
-    monkeypatch.setattr(history, "purge_files", lambda spark, table: None)
+    monkeypatch.setattr(purging, "_reorganize", lambda spark, table: None)
     clock.tick(LAG_DAYS * DAY_MS)
     assert topic.maintain().skipped == []
     assert [count_stored_rows(topic, table) for table in (topic.silver, target.locate(topic.log))] == [ROWS] * 2
@@ -221,3 +222,46 @@ def test_a_z_order_outlasts_the_history_that_shows_it(lake, monkeypatch, large_t
     assert "published" in topic.maintain().files
     commits = topic.spark.sql(f"DESCRIBE HISTORY {table.sql()}").filter("operation = 'OPTIMIZE'").collect()
     assert [commit["operationParameters"]["zOrderBy"] for commit in commits] == ['["note"]'] * 2
+
+
+@pytest.mark.long
+def test_a_z_order_does_not_follow_the_topic_to_another_table(lake, spark, tmp_path, large_tables):
+    topic = create_orders(lake, {"publish.table": f"{tmp_path}/first"})
+    history.optimize(spark, target.locate(topic.log), z_order=["rev"])
+    topic.maintain()
+    columns = "id BIGINT, rev INT, note STRING"
+    spark.sql(f"CREATE TABLE delta.`{tmp_path}/second` ({columns}) USING delta PARTITIONED BY (rev)")
+    topic.configure({"publish.table": f"{tmp_path}/second"})
+    topic.publish()
+    assert topic.maintain(full=True).skipped == []
+    assert baselines.parse(table_properties.read(spark, topic.silver))["published"].z_order is None
+
+
+@pytest.mark.long
+def test_maintenance_and_erasure_purge_a_table_with_liquid_clustering(lake, spark, tmp_path, clock, large_tables):
+    name = f"delta.`{tmp_path}/own`"
+    spark.sql(
+        f"CREATE TABLE {name} (id BIGINT, day INT) USING delta CLUSTER BY (day)"
+        " TBLPROPERTIES (delta.enableDeletionVectors = true)"
+    )
+    spark.sql(f"INSERT INTO {name} SELECT id, int(id % 7) FROM range(0, {ROWS}, 1, 2)")
+    spark.sql(f"OPTIMIZE {name}").collect()
+    lake.adopt("t", f"{tmp_path}/own", key_columns="id", settings={"max.compaction.lag.ms": LAG_DAYS * DAY_MS})
+    topic = lake.topic("t")
+    table = target.locate(topic.log)
+    topic.append([{"key": {"id": 5}, "tombstone": True}])
+    topic.merge()
+    version = topic.publish().version
+    topic.maintain()
+    assert count_stored_rows(topic, table) == ROWS
+
+    clock.tick(LAG_DAYS * DAY_MS)
+    assert topic.maintain().skipped == []
+    assert count_stored_rows(topic, table) == ROWS - 1
+    assert set(list_data_changes(table, version)) == {False}
+    assert topic.publish().version is None
+
+    spark.sql(f"OPTIMIZE {name}").collect()
+    topic.erase({"id": 6})
+    assert count_stored_rows(topic, table) == spark.table(name).count() == ROWS - 2
+    assert spark.sql(f"DESCRIBE DETAIL {name}").first()["clusteringColumns"] == ["day"]

@@ -408,11 +408,8 @@ def maintain(work: RunContext, on_progress: ProgressCallback) -> StepResult | No
     version = work.checked[0] if work.checked else work.inspect(lambda topic: read_log_end(topic.log).version)
     if not 0 <= now - schedule["maintained_at"] < interval:
         is_vacuum_due = not 0 <= now - schedule.get("vacuumed_at", 0) < vacuuming.INTERVAL_MS
-        with commit_cache.read_afresh():
-            topic = work.start_spark()
-            result = (
-                topic.maintain() if is_vacuum_due else snapshots.maintain_topic(topic._context, is_vacuum_due=False)
-            )
+        with translate_crashes(), commit_cache.read_afresh():
+            result = snapshots.maintain_topic(work.start_spark()._context, is_vacuum_due=is_vacuum_due)
         if is_vacuum_due:
             schedule["vacuumed_at"] = now
         schedule["maintained_at"] = now

@@ -22,7 +22,7 @@ from lakelog.model.records import as_datetime
 from lakelog.model.retry import retry_on_conflict
 from lakelog.model.spark_functions import F
 from lakelog.model.topic_log import TopicLog
-from lakelog.storage import catalog, frames, history, tables
+from lakelog.storage import catalog, frames, purging, tables
 from lakelog.storage.reader import select_if_exists
 from lakelog.storage.small_table import SmallTable
 from lakelog.storage.statement import small_statement
@@ -215,7 +215,7 @@ def purge_deleted_rows(spark: SparkSession, table: TableRef) -> None:
     with tables.translate_errors(table), small_statement(spark):
         features = spark.sql(f"DESCRIBE DETAIL {table.sql()}").collect()[0]["tableFeatures"]
     if "deletionVectors" in (features or ()):
-        retry_on_conflict(table, lambda: history.purge(spark, table))
+        retry_on_conflict(table, lambda: purging.purge(spark, table, is_clustered="clustering" in features))
 
 
 def exclude_erased(rows: DataFrame, uuid: str, erasures: Sequence[Erasure]) -> DataFrame:
