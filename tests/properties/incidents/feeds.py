@@ -16,7 +16,7 @@ from pyspark.sql import functions as F
 
 from tests.properties.incidents import sources
 from tests.properties.incidents.model import Change
-from tests.properties.incidents.options import Layout
+from tests.properties.incidents.options import TRANSFORM, Layout, restore_quantities
 from tests.sources.kafka import topics
 
 FIRST_DAY = datetime.date(2024, 1, 1)
@@ -34,9 +34,10 @@ class Feed:
 
     options: ClassVar[dict] = {}
     layout = Layout()
+    shifted = "id"
 
     def _to_events(self, changes, note=None):
-        return [self.layout.to_event(change) | ({"note": note} if note else {}) for change in changes]
+        return [self.layout.to_event(change, self.shifted) | ({"note": note} if note else {}) for change in changes]
 
 
 class Folder(Feed):
@@ -203,11 +204,19 @@ class StagingTable(DeltaEvents):
 class DeltaRows(DeltaEvents):
     """A Delta table of current rows with a change data feed, into which each delivery is merged."""
 
-    options: ClassVar[dict] = {"delete_when": "none"}
+    shifted = "qty"
 
     def __init__(self, spark, location):
         super().__init__(spark, location)
         self.revisions = {}
+
+    @property
+    def options(self):
+        """Behind a transform, removed rows delete their keys only on request, and the keys must stay as they are."""
+        if TRANSFORM not in self.layout.options:
+            return {"delete_when": "none"}
+        transform = f"{restore_quantities.__module__}:{restore_quantities.__name__}"
+        return {"delete_when": "none", "transform": transform, "source_option": {"removed_rows": "delete"}}
 
     def archive(self, numbers):
         self._vacuum()

@@ -47,6 +47,9 @@ def _run(model):
     # Only a folder's first run keeps deliveries apart, and even there requeued rows can stand in for a reverted file.
     is_revertible = not model.is_reloading or (model.source.keeps == FILES and not model.state.loads)
     added = [Load(frozenset(group), model.list_delivered(group), is_revertible) for group in groups]
+    if model.is_reloading and model.source.keeps == EVENTS and not model.source.reverts_runs and len(waiting) > 1:
+        # The first read of a table cannot tell which change was late, so a soft delete may get the values of one.
+        added = [Load(frozenset(waiting), tuple(sorted(model.list_delivered(waiting), key=lambda change: change.rev)))]
     state = State((*model.state.loads, *added), model.state.read.union(waiting), model.state.reverted)
     return replace(model, is_paused=False).publish(state)
 

@@ -19,7 +19,7 @@ COMPOSITE = "composite-key"
 OPTIONS = (HISTORY, SOFT, TRANSFORM, WHERE, INSERT_ONLY, QUALITY, VECTORS, PLAIN, TWO_COLUMNS, COMPOSITE)
 
 FLAG = "gone"
-KEY_SHIFT = 1000
+SHIFT = 1001
 STEPS_PER_REVISION = 1000
 # Rows that must not be published have keys of their own, and quantities that end in these digits.
 UNWANTED = {WHERE: 97, QUALITY: 98}
@@ -34,7 +34,7 @@ class Layout(NamedTuple):
     | `COMPOSITE` | Two keys share each ``id``. The ``region`` of one is NULL. |
     | `TWO_COLUMNS` | A revision is split into ``rev`` and ``step``. Neither orders the changes alone. |
     | `INSERT_ONLY` | ``born`` repeats the quantity, so a row shows the quantity with which it was inserted. |
-    | `TRANSFORM` | The source's ids are shifted, and `restore_keys` shifts them back. |
+    | `TRANSFORM` | The source's ids or quantities are shifted, and the function shifts them back. |
     """
 
     options: frozenset[str] = frozenset()
@@ -65,11 +65,15 @@ class Layout(NamedTuple):
             row["rev"], row["step"] = divmod(change.rev, STEPS_PER_REVISION)
         return row | ({"born": change.qty} if INSERT_ONLY in self.options else {})
 
-    def to_event(self, change):
-        """Return a change as the source has it."""
-        row = self.to_row(change)
-        return row | {"id": row["id"] + KEY_SHIFT * (TRANSFORM in self.options), "op": change.op}
+    def to_event(self, change, shifted):
+        """Return a change as the source has it. ``shifted`` is the column that a transform has to restore."""
+        row = self.to_row(change) | {"op": change.op}
+        return row | {shifted: row[shifted] + SHIFT} if TRANSFORM in self.options else row
 
 
 def restore_keys(rows):
-    return rows.withColumn("id", rows["id"] - KEY_SHIFT)
+    return rows.withColumn("id", rows["id"] - SHIFT)
+
+
+def restore_quantities(rows):
+    return rows.withColumn("qty", rows["qty"] - SHIFT)
