@@ -39,6 +39,7 @@ from lakelog.sources.jdbc.reading import JdbcColumn, JdbcTableReader
 from lakelog.sources.jdbc.settings import JdbcSettings
 from lakelog.sources.jdbc.state import read_last_state
 from lakelog.storage import frames, tables
+from lakelog.storage.joins import hint_shuffle
 
 if TYPE_CHECKING:
     from pyspark.sql import Column, DataFrame
@@ -151,8 +152,9 @@ class Comparison:
     def _drop_changed(self, suspects: DataFrame, current: CurrentRows) -> DataFrame:
         """Drop the suspects for which the topic has had a record since the first read."""
         stored = current.look_up(collect_keys(current.log, suspects))
-        pairs = stored.select("key", _select_identity()).join(suspects.selectExpr("key", "seen AS earlier"), "key")
-        return suspects.join(pairs.filter("NOT seen <=> earlier").select("key"), "key", "left_anti")
+        earlier = hint_shuffle(suspects.selectExpr("key", "seen AS earlier"))
+        pairs = stored.select("key", _select_identity()).join(earlier, "key")
+        return suspects.join(hint_shuffle(pairs.filter("NOT seen <=> earlier").select("key")), "key", "left_anti")
 
     def drop_arrived(self) -> bool:
         """Drop the suspects whose changes have reached the topic, and return whether there were any."""
@@ -186,7 +188,7 @@ class Comparison:
                 is_stable = (
                     f"in_source <=> still_in_source AND size({self._build_differences_sql('value', 'later')}) = 0"
                 )
-                stable = self._suspects.join(again, "key", "left").filter(is_stable)
+                stable = self._suspects.join(hint_shuffle(again), "key", "left").filter(is_stable)
                 self._suspects = frames.checkpoint_lazily(stable.drop("later", "still_in_source"))
                 counts |= dict(map(tuple, self._suspects.groupBy("kind").count().collect()))
                 examples = [example for kind in KINDS if counts[kind] for example in self._list_examples(kind)]
@@ -250,7 +252,7 @@ class Comparison:
 
         def narrow(dump: Request, current: CurrentRows) -> tuple[Request, DataFrame]:
             unchanged = self._drop_changed(suspects, current).select("key")
-            dump = replace(dump, rows=dump.rows.join(unchanged, "key", "left_semi"))
+            dump = replace(dump, rows=dump.rows.join(hint_shuffle(unchanged), "key", "left_semi"))
             return sync.restrict_to_listed_keys(dump, current)
 
         appended, difference = sync.sync_rows(topic._context, records, RowMapping(), narrow=narrow)
