@@ -46,10 +46,6 @@ def adopt_with_source(
         flag = getattr(options, name)
         if not (isinstance(flag, bool) or (name, flag) == ("correct", None)):
             raise InvalidRequest(f"{name} is {flag!r}.", effect=NOTHING_WRITTEN, fix="Give True or False.")
-    if misplaced := sorted(others.keys() & {"settings", "deletion_vectors"}):
-        raise InvalidRequest(
-            f"adopt has no argument {misplaced[0]}.", effect=NOTHING_WRITTEN, fix="Pass topic settings in config."
-        )
     request = SetupRequest(
         topic=topic,
         source_table=describe_source(parse_location(source), parse_source_keywords(others), None),

@@ -15,6 +15,8 @@ from lakelog.api.base_lake import BaseLake
 from lakelog.api.binding.decorator import operation
 from lakelog.api.binding.warning_log import log_warnings
 from lakelog.errors import NOTHING_WRITTEN, InvalidRequest
+from lakelog.model.arguments import choose_settings, validate_settings
+from lakelog.model.config import ALL_VECTORS
 from lakelog.model.results import Adopted, ResultList, Run
 from lakelog.model.soft_deletes import add_soft_delete
 from lakelog.model.topic_defaults import choose_for_history
@@ -194,7 +196,8 @@ class Lake(BaseLake):
         change_only: str | Sequence[str] | None = None,
         soft_delete: str | None = None,
         partitions: int = 1,
-        config: Mapping[str, Any] | None = None,
+        settings: Mapping[str, Any] | None = None,
+        deletion_vectors: bool = False,
         dry_run: bool = False,
         source: str | os.PathLike[str] | None = None,
         trial: bool = False,
@@ -202,6 +205,7 @@ class Lake(BaseLake):
         ignore_columns: str | Sequence[str] | None = None,
         accept_differences: bool = False,
         history: bool = False,
+        config: Mapping[str, Any] | None = None,
         **source_options: Any,
     ) -> Adopted:
         """Create a topic from an existing Delta table, load its rows, and make that table the published table.
@@ -224,7 +228,8 @@ class Lake(BaseLake):
             soft_delete: The column that flags deleted rows: a BOOLEAN, or a TIMESTAMP with the time of the delete.
                 The rows that are flagged already stay. ``"none"`` declines the proposal.
             partitions: The number of log partitions.
-            config: Other settings of the topic.
+            settings: Other settings of the topic.
+            deletion_vectors: Write only the changed rows of the latest and the published table, as in `init`.
             dry_run: Check the table and its keys, and write nothing. The result's ``preview`` shows what a transform
                 returns for a sample, and how that differs from the table.
             source: What the old job reads, as in `init`. Its columns that the table lacks are left out.
@@ -235,6 +240,7 @@ class Lake(BaseLake):
                 as the id of a run. ``"none"`` empties the list.
             accept_differences: Switch even if the two jobs differ, and keep the table's rows where they do.
             history: Keep every change from now on, and publish each key's periods, as in `init`.
+            config: An older name of ``settings``.
             source_options: The keywords of `init` for the source, such as ``delete_when``, ``after`` and ``yes``.
                 ``starting_version``, ``starting_after`` or ``starting_offsets`` states the old job's position.
                 ``replace=True`` deletes the topic, and starts again from the table's rows. If a history table would
@@ -261,8 +267,10 @@ class Lake(BaseLake):
         self._context.require_session("adopt")
         from lakelog.setup.keywords import check_types
 
-        check_types(history=history)
-        config = add_soft_delete(config, soft_delete)
+        check_types(history=history, deletion_vectors=deletion_vectors)
+        config = add_soft_delete(choose_settings(settings, config), soft_delete)
+        if deletion_vectors:
+            config = {**ALL_VECTORS, **validate_settings(config or {})}
         if source is None:
             flags = {"trial": trial or None, "correct": correct, "accept_differences": accept_differences or None}
             given = {**flags, "ignore_columns": ignore_columns, **source_options}
