@@ -92,6 +92,7 @@ MOVED_BETWEEN_PACKAGES = {
     ("readers", "latest"): "bootstrap",
     ("readers", "log"): "read",
     ("snapshots", "recovery.restore"): "epochs plan reinstatement removed_inputs restore target_checks",
+    ("sources.merge_history", "publishing.merge_history"): "conditions judging review statements",
     ("sources.takeover", "sources.adoption"): "events position steps",
 }
 MOVED_MODULES |= {
@@ -107,6 +108,7 @@ REMOVED_PACKAGES = (
     "lakelog.maintenance.erasure",
     "lakelog.maintenance.revert",
     "lakelog.readers",
+    "lakelog.sources.merge_history",
     "lakelog.sources.takeover",
 )
 

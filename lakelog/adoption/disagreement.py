@@ -2,15 +2,14 @@
 
 from __future__ import annotations
 
-from dataclasses import replace
-
 from lakelog.errors import GateFailed, join_sentences
 from lakelog.model.hints import name_invocation, spell_option, spell_options
 from lakelog.model.results.databases import ComparedWithTable
 from lakelog.model.text import format_count
 from lakelog.model.topic_log import TopicLog
-from lakelog.publishing.comparison.difference_report import report_differences
-from lakelog.publishing.comparison.verdict import WROTE, Verdict
+from lakelog.publishing.comparison.causes import LACKS, SKIPPED
+from lakelog.publishing.comparison.difference_report import list_examples
+from lakelog.publishing.comparison.verdict import Verdict
 
 UNCHANGED = "The table is unchanged, and the trial goes on."
 CAUSES = (
@@ -22,16 +21,19 @@ CAUSES = (
 def build_error(log: TopicLog, verdict: Verdict, compared: ComparedWithTable) -> GateFailed:
     """Build the error that stops a switch. ``compared`` is the report of all differences, with its warnings."""
     found = verdict.differences
-    disagreeing = report_differences(log, replace(found, rows=found.rows.filter("disagreement IS NOT NULL")))
-    columns = f", in {', '.join(disagreeing.columns)}" if disagreeing.columns else ""
+    disagreeing = found.rows.filter(verdict.select(lambda group: group.ruling.rule.disagreement))
+    columns, examples = list_examples(log, found, disagreeing)
+    place = f", in {', '.join(columns)}" if columns else ""
     lines = [
         f"{log.name}: the trial and the job that writes {found.table} differ for {format_count(verdict.keys, 'key')}"
-        f"{columns}. {verdict.describe_disagreements()}",
-        *(f"  {example['key']}: {example['explanation']}" for example in disagreeing.examples),
+        f"{place}. {verdict.describe_disagreements()}",
+        *(f"  {example['key']}: {example['explanation']}" for example in examples),
         join_sentences(*compared.warnings, CAUSES),
     ]
     # A job that limits its batches may stop further on in one Kafka partition than in another.
-    may_be_behind = verdict.undecided or (set(verdict.disagreements) != {WROTE} and any(found.applied.partial_ends))
+    may_be_behind = verdict.undecided or (
+        verdict.disagreements.keys() & {LACKS, SKIPPED} and any(found.applied.partial_ends)
+    )
     finish = "Let the old job finish its input first." if may_be_behind else ""
     return GateFailed(
         "\n".join(lines),
@@ -44,9 +46,9 @@ def build_error(log: TopicLog, verdict: Verdict, compared: ComparedWithTable) ->
         ),
         name="SOURCE_DIFFERS",
         keys=verdict.keys,
-        disagreements=dict(verdict.disagreements),
-        columns=disagreeing.columns,
-        examples=disagreeing.examples,
+        disagreements=verdict.disagreements,
+        columns=columns,
+        examples=examples,
         compared=compared.to_dict(),
     )
 

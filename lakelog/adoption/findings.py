@@ -2,73 +2,65 @@
 
 from __future__ import annotations
 
-from collections.abc import Collection, Mapping, Sequence
+from collections.abc import Sequence
 from dataclasses import replace
 from typing import TYPE_CHECKING, NamedTuple
 
+from lakelog.adoption.draft import Draft
 from lakelog.ingest.columns import fold_name
+from lakelog.model.column_settings import CARRYING_SETTINGS
 from lakelog.model.config import INSERT_ONLY_COLUMNS, KEPT_COLUMNS
 from lakelog.model.results import Adopted
-from lakelog.model.results.previews import MergeClause, TransformPreview
-from lakelog.publishing.adoption import ExistingTable
+from lakelog.model.results.previews import TransformPreview
 from lakelog.publishing.conversion import to_topic_name
+from lakelog.publishing.merge_history.judging import TopicRules
+from lakelog.publishing.merge_history.review import Review, review_history
 from lakelog.setup.preview import preview_transform
-from lakelog.setup.topic_setup import SetupRequest
-from lakelog.sources.merge_history.review import JobHistory, collect_rules, review_history, warn_of_clauses
 from lakelog.sources.protocol import Source
 from lakelog.sources.sampled_input import has_tombstone_column
+from lakelog.sources.topic_rules import add_sources
 
 if TYPE_CHECKING:
     from pyspark.sql import SparkSession
 
 
 class Findings(NamedTuple):
-    """See the fields of `Adopted` with the same names."""
+    """The ``clauses`` and the ``preview`` of `Adopted`."""
 
-    clauses: list[MergeClause]
+    review: Review
     preview: TransformPreview | None
 
     def add_to(self, result: Adopted) -> Adopted:
         """Add the findings to a result, with a note for each clause that will not be applied."""
-        notes = list(dict.fromkeys([*warn_of_clauses(self.clauses), *result.notes]))
-        return replace(result, clauses=self.clauses, preview=self.preview, notes=notes)
+        notes = list(dict.fromkeys([*self.review.list_warnings(), *result.notes]))
+        return replace(result, clauses=list(self.review.clauses), preview=self.preview, notes=notes)
 
 
-def collect_findings(
-    request: SetupRequest,
-    existing: ExistingTable,
-    sources: Sequence[Source],
-    spark: SparkSession,
-    *,
-    order: Sequence[str],
-    listed: Mapping[str, Sequence[str]],
-    ignored: Collection[str],
-    history: JobHistory,
-    flag: str | None,
-) -> Findings:
-    """Review the table's history, and in a dry run try the transform. Writes nothing.
-
-    Args:
-        listed: The columns in each of the topic's `CARRYING_SETTINGS`.
-        ignored: The columns that no comparison covers.
-        flag: The column that flags deleted rows, if any.
-    """
+def collect_findings(draft: Draft, sources: Sequence[Source], spark: SparkSession) -> Findings:
+    """Review the table's history, and in a dry run try the transform. Writes nothing."""
+    request = draft.request
+    existing = draft.existing
     keys = list(map(to_topic_name, existing.keys))
+    order = draft.kept_topic.rule.columns if draft.kept_topic else existing.order_by
+    listed = draft.plan_column_lists()
+    ignored = draft.left_out.columns.reasons
     fixed = set(map(fold_name, [*listed[INSERT_ONLY_COLUMNS], *listed[KEPT_COLUMNS], *order]))
-    only_inserts = bool(listed[INSERT_ONLY_COLUMNS]) and fixed.issuperset(map(fold_name, existing.values))
-    rules = collect_rules(
-        sources,
-        keys=keys,
-        order=order,
-        only_inserts=only_inserts,
-        has_tombstone_column=lambda: has_tombstone_column(spark, request.topic, sources, existing.parse_types()),
-        flag=flag,
+    rules = TopicRules(
+        keys,
+        order,
+        has_positions=draft.has_positions and not order,
+        ignored=ignored,
+        only_inserts=bool(listed[INSERT_ONLY_COLUMNS]) and fixed.issuperset(map(fold_name, existing.values)),
+        flag=draft.flag.name if draft.flag else None,
+    )
+    rules = add_sources(
+        rules, sources, lambda: has_tombstone_column(spark, request.topic, sources, existing.parse_types())
     )
     preview = None
     if request.dry_run:
         source = next((item for item in sources if request.source.identity in item.identities), sources[-1])
-        left_out = [*ignored, *(name for names in listed.values() for name in names)]
+        left_out = [*ignored, *(name for setting in CARRYING_SETTINGS for name in listed[setting])]
         preview = preview_transform(
             source, request.topic, lambda: spark, keys=keys, adopted=existing, order=order, ignored=left_out
         )
-    return Findings(review_history(*history, rules), preview)
+    return Findings(review_history(draft.history, rules), preview)

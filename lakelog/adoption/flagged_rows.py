@@ -2,9 +2,6 @@
 
 from __future__ import annotations
 
-import re
-from collections.abc import Mapping, Sequence
-from dataclasses import replace
 from typing import TYPE_CHECKING, Any
 
 from lakelog.errors import NOTHING_WRITTEN, InvalidRequest
@@ -14,59 +11,28 @@ from lakelog.model import derived
 from lakelog.model.equality import build_comparable_sql
 from lakelog.model.hints import name_invocation, spell_option
 from lakelog.model.names import quote_identifier
-from lakelog.model.soft_deletes import SETTING, TYPES, Flag
+from lakelog.model.soft_deletes import Flag
 from lakelog.model.spark_functions import F
 from lakelog.model.topic_log import TopicLog
 from lakelog.model.widening import widen_column
-from lakelog.publishing.comparison.applied import Applied
-from lakelog.publishing.comparison.differences import SWITCH_HEADER, is_passed
-from lakelog.publishing.conversion import fold_name, to_topic_name
+from lakelog.publishing.comparison.applied import Applied, is_passed
+from lakelog.publishing.comparison.pairing import SWITCH_HEADER, join_by_key
 from lakelog.setup.topic_setup import Dialog, SetupRequest
-from lakelog.sources.merge_history.conditions import list_references
-from lakelog.sources.merge_history.review import JobHistory
-from lakelog.sources.merge_history.statements import BY_SOURCE, Statement
 
 if TYPE_CHECKING:
     from pyspark.sql import Column, DataFrame
 
 OPTION = "soft_delete"
-FLAG_NAME = re.compile(r"(?i)(?<!not)(?<!not_)(?<!un)(deleted|removed|gone)|delete_?(flag|ind|ts|time)")
-# Such a column is true in a live row, so it cannot be the flag.
-INVERSE_NAME = re.compile(r"(?i)(?<!in)active|current|valid|live|present|enabled|exists|not_?deleted")
 
 
-def guess_flag(statements: Sequence[Statement], columns: Mapping[str, str]) -> str | None:
-    """Return the column that a job probably sets in the rows that its source lacks. The history has no assignments.
-
-    Args:
-        columns: The SQL type of each of the table's columns.
-    """
-    clauses = [
-        clause
-        for item in statements
-        for clause in item.clauses
-        if (clause.case, clause.action) == (BY_SOURCE, "UPDATE")
-    ]
-    candidates = [name for name, sql_type in columns.items() if sql_type in TYPES and not INVERSE_NAME.search(name)]
-    read = {fold_name(item.name) for item in list_references(*(clause.condition for clause in clauses))}
-    named = [name for name in candidates if FLAG_NAME.search(name)]
-    # A job often skips the rows that it has flagged before, but it may also read a time to limit the clause.
-    tested = [name for name in candidates if fold_name(name) in read and (name in named or columns[name] == "boolean")]
-    found = sorted(tested or named, key=lambda name: columns[name] != "boolean")
-    return to_topic_name(found[0]) if clauses and found else None
-
-
-def propose_flag(history: JobHistory, request: SetupRequest, dialog: Dialog) -> SetupRequest:
-    """Add the option to a request if the old MERGE updates the rows that its source lacks, and the user accepts.
+def propose_flag(name: str, request: SetupRequest, dialog: Dialog) -> bool:
+    """Return whether to flag deleted rows in a column, as the old job seems to do.
 
     Raises:
-        InvalidRequest: Nobody has decided. Without the option, the first dump would remove the flagged rows.
+        InvalidRequest: Nobody has decided. Without the option, the next delete or dump would remove rows.
     """
-    name = guess_flag(history.list_statements(), history.columns)
-    if name is None:
-        return request
     option = spell_option(OPTION, name)
-    reason = f"The old job's MERGE updates the rows that its source lacks, probably to flag them in {name}."
+    reason = f"The old job's MERGE updates the rows of deleted keys, probably to flag them in {name}."
     answer = dialog.offer(f"{reason} Use {option}?")
     if answer is None and not (request.accept or request.dry_run):
         raise InvalidRequest(
@@ -78,7 +44,7 @@ def propose_flag(history: JobHistory, request: SetupRequest, dialog: Dialog) -> 
         )
     if answer is None:
         dialog.inform(f"{reason} Using {option}.")
-    return request if answer is False else replace(request, settings={**request.settings, SETTING: name})
+    return answer is not False
 
 
 def restate_flagged(
@@ -115,7 +81,7 @@ def restate_flagged(
     upserts = plan_pinned_query(log, build_records_sql(log, log_version)).filter("NOT tombstone")
     pending = upserts.selectExpr("key", "struct(`partition`, `offset`, `timestamp`) AS record")
     pending = pending.filter(~is_passed("record", applied)).select("key")
-    rows = theirs.join(pending, "key", "left_anti").join(ours, "key", "left").filter("is_live IS NOT TRUE")
+    rows = join_by_key(join_by_key(theirs, pending, "left_anti"), ours, "left").filter("is_live IS NOT TRUE")
 
     def compare(side: str) -> str:
         paths = {name: f"{side}.value.{quote_identifier(name)}" for name in stored.names}

@@ -18,8 +18,9 @@ from lakelog.model.text import format_count
 from lakelog.model.topic_log import TopicLog
 from lakelog.model.widening import widen_column
 from lakelog.publishing.alteration import REJECTED
-from lakelog.publishing.comparison.differences import SWITCH_HEADER
+from lakelog.publishing.comparison.pairing import SWITCH_HEADER, join_by_key
 from lakelog.storage import frames
+from lakelog.storage.joins import hint_shuffle
 
 if TYPE_CHECKING:
     from pyspark.sql import Column, DataFrame
@@ -74,10 +75,11 @@ def reconcile(
     places = differences.select("key", "is_kept", "shown.partition", "shown.offset")
     logged = plan_pinned_query(log, build_records_sql(log, log_version))
     shown = logged.selectExpr("`partition`", "`offset`", "value AS shown", "version AS shown_version")
-    rows = ours.join(theirs, "key", "full").join(places.join(shown, ["partition", "offset"], "left"), "key", "left")
+    places = places.join(hint_shuffle(shown), ["partition", "offset"], "left")
+    rows = join_by_key(join_by_key(ours, theirs, "full"), places, "left")
     if insert_only := select_columns(log, INSERT_ONLY_COLUMNS):
         last = [F.max(name).alias(f"deleted_{name}") for name in ("offset", "version")]
-        rows = rows.join(logged.filter("tombstone").groupBy("key").agg(*last), "key", "left")
+        rows = join_by_key(rows, logged.filter("tombstone").groupBy("key").agg(*last), "left")
     is_stored = F.col("theirs").isNotNull()
 
     def differs(name: str, other: str) -> str:

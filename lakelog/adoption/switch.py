@@ -9,7 +9,7 @@ any step.
 from __future__ import annotations
 
 import uuid
-from collections.abc import Callable, Collection, Sequence
+from collections.abc import Callable, Collection, Mapping, Sequence
 from dataclasses import replace
 from typing import TYPE_CHECKING, Any, NamedTuple
 
@@ -26,14 +26,14 @@ from lakelog.errors import InvalidRequest
 from lakelog.ingest.inputs.opening import FileOptions
 from lakelog.latest.erasure import erased_keys
 from lakelog.log.append import AppendOptions
-from lakelog.metadata.adoption import Takeover
+from lakelog.metadata.adoption import SWITCH_LOAD_PREFIX, Takeover
 from lakelog.metadata.tail import LogEnd
 from lakelog.model.column_settings import CARRYING_SETTINGS, select_columns
 from lakelog.model.config import CHANGE_ONLY_COLUMNS, INSERT_ONLY_COLUMNS, KEPT_COLUMNS, TopicConfig
 from lakelog.model.hints import replace_hint
 from lakelog.model.names import TableRef
 from lakelog.model.records import format_ddl
-from lakelog.model.results.databases import ERASED, MISTAKE, NOT_LOADED, TIE, UNEXPLAINED, ComparedWithTable
+from lakelog.model.results.databases import NOT_LOADED, UNEXPLAINED, ComparedWithTable
 from lakelog.model.spark_functions import F
 from lakelog.model.targets import CURRENT, Target
 from lakelog.model.text import format_count
@@ -43,14 +43,14 @@ from lakelog.model.warning import warn
 from lakelog.model.widening import add_fields, order_fields, plan_type_changes
 from lakelog.publishing import columns, publish, state, target
 from lakelog.publishing.adoption import ExistingTable
-from lakelog.publishing.comparison.difference_report import advise_on_stamps, report_differences
-from lakelog.publishing.comparison.differences import SWITCH_LOAD_PREFIX, Differences
+from lakelog.publishing.comparison.difference_report import advise_on_stamps, describe_ties, report_differences
+from lakelog.publishing.comparison.differences import Differences
 from lakelog.publishing.comparison.scope import NO_SOURCES, Scope
-from lakelog.publishing.comparison.verdict import Verdict, judge
+from lakelog.publishing.comparison.verdict import Group, Verdict, judge
 from lakelog.storage import filesystem, frames, table_properties, tables
 
 if TYPE_CHECKING:
-    from pyspark.sql import Column, DataFrame
+    from pyspark.sql import DataFrame
 
 # Returns warnings about the settings of the sources that may have caused differences.
 Explain = Callable[[Differences], list[str]]
@@ -66,17 +66,21 @@ class Switched(NamedTuple):
     notes: Sequence[str] = ()
 
 
-def preview(topic: Topic, existing: ExistingTable, scope: Scope, explain: Explain) -> ComparedWithTable:
-    """Compare the table with what the trial has loaded so far. Writes nothing."""
-    verdict = _judge(topic, existing, scope, is_loaded=False)
-    found = verdict.differences
-    warnings = [*verdict.predict_stop(is_loaded=False), *verdict.describe_edits(), *explain(found)]
-    return report_differences(topic.log, found, [*warnings, *_count_deletes(found).announce()])
+def preview(
+    topic: Topic, existing: ExistingTable, scope: Scope, explain: Explain, settings: Mapping[str, str]
+) -> ComparedWithTable:
+    """Compare the table with what the trial has loaded so far, as if it had these ``settings``. Writes nothing."""
+    log = _plan_log(topic, settings)
+    verdict = _judge(topic, log, existing, scope, is_loaded=False)
+    warnings = [*verdict.predict_stop(), *verdict.list_doubts(), *explain(verdict.differences)]
+    return report_differences(log, verdict, [*warnings, *_count_deletes(verdict).announce()])
 
 
-def _judge(topic: Topic, existing: ExistingTable, scope: Scope, *, is_loaded: bool) -> Verdict:
+def _judge(topic: Topic, log: TopicLog, existing: ExistingTable, scope: Scope, *, is_loaded: bool) -> Verdict:
     properties = topic._context.properties
-    return judge(topic.log, properties, existing.table, version=existing.version, scope=scope, is_loaded=is_loaded)
+    return judge(
+        log, properties, existing.table, version=existing.version, scope=scope, is_trial=True, is_loaded=is_loaded
+    )
 
 
 class _Deletes(NamedTuple):
@@ -95,11 +99,13 @@ class _Deletes(NamedTuple):
         return [f"{sentence}."]
 
 
-def _count_deletes(found: Differences) -> _Deletes:
-    missing = found.rows.filter(f"difference = 'missing' AND cause != '{NOT_LOADED}'")
-    counts = [F.count_if(~_select_kept(corrects=corrects)) for corrects in (False, True)]
-    with tables.translate_errors(found.table):
-        return _Deletes(*missing.agg(*counts).collect()[0])
+def _count_deletes(verdict: Verdict) -> _Deletes:
+    missing = [group for group in verdict.groups if group.difference == "missing"]
+    decided = [group for group in missing if group.ruling.rule.cause != NOT_LOADED]
+    return _Deletes(
+        certain=sum(group.keys for group in decided if not group.ruling.keeps_row(corrects=False)),
+        if_corrected=sum(group.keys for group in decided if not group.ruling.keeps_row(corrects=True)),
+    )
 
 
 def switch(
@@ -128,12 +134,13 @@ def switch(
         GateFailed: The jobs differ (SOURCE_DIFFERS), or the rows fail the topic's table suite.
     """
     table = existing.table
+    switched = {target.SETTING: str(table)}
     published = state.read_state(topic.log, table)
     is_committed = published and published.cursor and published.cursor.uuid == topic.uuid and not published.foreign
     result = Switched()
     if not is_committed:
         _follow_columns(topic, existing)
-        publish.require_publishable(_plan_log(topic, table), table)
+        publish.require_publishable(_plan_log(topic, switched), table)
         load()
         result = _keep_differences(
             topic,
@@ -145,9 +152,9 @@ def switch(
             accept_differences=accept_differences,
         )
         merge.merge_all(topic._context)
-        publish_over(_plan_log(topic, table), table, read=existing.version, version=require_audit(topic._context))
+        publish_over(_plan_log(topic, switched), table, read=existing.version, version=require_audit(topic._context))
     _release_gained_columns(topic)
-    topic.configure({target.SETTING: str(table)})
+    topic.configure(switched)
     drop_trial_table(topic, table)
     if is_committed:
         publish_audited(topic._context)
@@ -173,10 +180,9 @@ def drop_trial_table(topic: Topic, adopted: TableRef, kind: Target = CURRENT) ->
         warn(f"Delete the trial's table {trial} yourself. {error.problem}", subject=topic.name)
 
 
-def _plan_log(topic: Topic, table: TableRef) -> TopicLog:
-    """Return the topic's log with the settings that it will have after the switch."""
-    settings = {**topic._context.settings, target.SETTING: str(table)}
-    return replace(topic.log, config=TopicConfig(settings, topic.lake_defaults()))
+def _plan_log(topic: Topic, settings: Mapping[str, str]) -> TopicLog:
+    """Return the topic's log as it will be with other settings."""
+    return replace(topic.log, config=TopicConfig({**topic._context.settings, **settings}, topic.lake_defaults()))
 
 
 def _list_own_columns(log: TopicLog, ignored: Collection[str]) -> list[str]:
@@ -243,32 +249,28 @@ def _keep_differences(
     updated = set(map(str.lower, [*scope.list_renewed(log), *select_columns(log, CHANGE_ONLY_COLUMNS)]))
     updated -= set(map(str.lower, select_columns(log, INSERT_ONLY_COLUMNS)))
     stamped = [name for name in own_columns if name.lower() in updated]
-    verdict = _judge(topic, existing, scope, is_loaded=True)
+    verdict = _judge(topic, log, existing, scope, is_loaded=True)
     found = verdict.differences
-    doubts = [*verdict.describe_edits(), *explain(found)]
+    doubts = [*verdict.list_doubts(), *explain(found)]
     if verdict.keys and not accept_differences:
-        raise build_error(log, verdict, report_differences(log, found, doubts))
-    deletes = _count_deletes(found)
-    compared = report_differences(log, found, [*doubts, *deletes.announce()])
+        raise build_error(log, verdict, report_differences(log, verdict, doubts))
+    deletes = _count_deletes(verdict)
+    compared = report_differences(log, verdict, [*doubts, *deletes.announce()])
     corrects = bool(compared.mistakes) and confirm(compared)
     deleted = deletes.if_corrected if corrects else deletes.certain
     if deleted:
         announce(" ".join([*doubts, *_Deletes(deleted, deleted).announce()]))
-    is_kept = _select_kept(corrects=corrects)
+
+    def is_kept(group: Group) -> bool:
+        return group.ruling.keeps_row(corrects=corrects)
+
     records = replace(existing, source_only={}).select_records()
     with tables.translate_errors(log.name):
-        counts = [
-            F.count("*"),
-            F.count_if(is_kept),
-            F.count_if(F.col("cause") == ERASED),
-            F.count_if(is_kept & F.col("theirs").isNull()),
-        ]
-        total, kept, erased, absent = found.rows.agg(*counts).collect()[0]
         reconciled = reconcile(
             log,
             read_current_rows(context, log, end),
             records if existing.flag is None else records.filter("NOT tombstone"),
-            found.rows.withColumn("is_kept", is_kept),
+            found.rows.withColumn("is_kept", verdict.select(is_kept)),
             log_version=end.version,
             own_columns=own_columns,
             stamped=stamped,
@@ -280,38 +282,40 @@ def _keep_differences(
         # The trial's snapshots lack what the table keeps, so none of them may be the newest.
         topic.snapshot(note=f"switch to {existing.table}")
     corrected = compared.mistakes if corrects else 0
-    notes = [*describe_acceptance(verdict), *doubts, *advise_on_stamps(found)]
+    kept = verdict.count(is_kept)
+    changed = verdict.count(lambda group: not is_kept(group))
+    notes = [*describe_acceptance(verdict), *doubts, *advise_on_stamps(found), *describe_ties(log, verdict)]
     if not (verdict.keys or compared.inserts or compared.updates or compared.deletes):
         notes.append("No change was applied by both jobs during the trial, so nothing shows that they agree.")
     if deleted:
         notes.append(
             f"The switch deleted {format_count(deleted, 'row')} that version {existing.version} of the table has."
         )
-    if absent:
+    if absent := verdict.count(lambda group: is_kept(group) and not group.facts.has_row):
         notes.append(f"The table stays without {format_count(absent, 'key')} that the trial had a row for.")
-    if erased:
+    if erased := compared.erased:
         notes.append(
             f"The switch deleted {format_count(erased, 'erased key')} from the table, but not from its older versions."
             " Repeat the erasure to cover them."
         )
-    if replaced := compared.unexplained + compared.ties + compared.mistakes - corrected - kept:
+    if replaced := verdict.count(lambda group: group.ruling.rule.cause == UNEXPLAINED and not is_kept(group)):
         notes.append(
             f"For {format_count(replaced, 'key')} with an unexplained difference, the switch applied a newer change"
             f" that the old job had not read. Version {existing.version} of the table has the earlier rows."
         )
-    if stamped and total > kept:
+    if stamped and changed:
         notes.append(
             f"The changed rows have the {', '.join(stamped)} of their load, so a reader that follows such a column may"
             " miss them."
         )
-    if (gained := _list_gained_columns(topic)) and (changed := total - kept - erased):
+    if (gained := _list_gained_columns(topic)) and changed > erased:
         notes.append(
             f"The trial's runs left out {', '.join(gained)}, so that may be outdated in up to"
-            f" {format_count(changed, 'changed row')}."
+            f" {format_count(changed - erased, 'changed row')}."
         )
     if has_copies:
         notes.append("A restore to a state of the trial would take back what the switch has kept of the table.")
-    return Switched(corrected, kept, total - kept - corrected, compared, notes)
+    return Switched(corrected, kept, changed - corrected, compared, notes)
 
 
 def _append_copies(topic: Topic, existing: ExistingTable, records: DataFrame, end: LogEnd) -> None:
@@ -338,9 +342,3 @@ def _keep_flagged_rows(topic: Topic, existing: ExistingTable, records: DataFrame
     if count:
         _append_copies(topic, existing, rows, end)
     return bool(count)
-
-
-def _select_kept(*, corrects: bool) -> Column:
-    """Select the differences that stay. A row with a pending change does not, because the old job would replace it."""
-    causes = [UNEXPLAINED, TIE] if corrects else [UNEXPLAINED, TIE, MISTAKE]
-    return F.col("cause").isin(causes) & ~F.col("is_pending")

@@ -77,6 +77,13 @@ class Appends:
         """Describe the loads that appended records, newest first, without their merges."""
         return [load for load in map(self._describe, self.batches) if load.records]
 
+    def list_deliveries(self) -> list[tuple[int, int, int]]:
+        """List the partition, first offset and end offset of the records of each file or table version."""
+        single = {load.id for load in self.list_loads() if len(load.files) == 1}
+        whole = {(row.partition, row.first, row.end) for row in self.rows if row.batch in single}
+        parts = [part for row in self.rows if row.batch not in single for part in row.file_ranges]
+        return sorted(whole | {(part.partition, part.first, part.end) for part in parts})
+
     def get_bulk_load(self, batch: str) -> str:
         """Return an id that the chunks of a bulk load share. Any other load has its own."""
         return next((row.bulk_load for row in self.tokens.get(batch, ()) if row.bulk_load), batch)

@@ -12,6 +12,10 @@ from lakelog.model.topic_properties import ADOPTED_TABLE as ADOPTED_TABLE
 from lakelog.model.topic_properties import TAKEOVER
 from lakelog.storage import table_properties
 
+# The start of the token of the load with an adopted table's rows, and of those with the rows that a switch has kept.
+ADOPTION_LOAD_PREFIX = "adopt-"
+SWITCH_LOAD_PREFIX = "lakelog-switch-"
+
 
 @dataclass(frozen=True)
 class Takeover:

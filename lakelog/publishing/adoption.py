@@ -15,12 +15,14 @@ from lakelog.model.config import KEPT_COLUMNS, did_you_mean
 from lakelog.model.hints import spell_option
 from lakelog.model.names import TableRef, format_json_key, quote_identifier
 from lakelog.model.records import Types, build_not_null_sql, format_ddl
-from lakelog.model.soft_deletes import Flag
+from lakelog.model.soft_deletes import TYPES, Flag
 from lakelog.model.spark_functions import F
 from lakelog.model.text import format_count
+from lakelog.model.topic_log import TopicLog
+from lakelog.model.topic_properties import ADOPTED_TABLE
 from lakelog.model.widening import build_struct
-from lakelog.publishing.comparison.flagged import match_flag
-from lakelog.publishing.conversion import build_conversion_sql, fold_name, to_topic_name, to_topic_type
+from lakelog.publishing import target
+from lakelog.publishing.conversion import build_conversion_sql, fold_name, index_fields, to_topic_name, to_topic_type
 from lakelog.publishing.definition import DEFAULT, Definition
 from lakelog.publishing.vacuum import find_other_file
 from lakelog.storage import frames, tables
@@ -118,6 +120,21 @@ class ExistingTable:
         return f"{value} AS {quote_identifier(to_topic_name(name))}"
 
 
+def locate_adopted(log: TopicLog, properties: Mapping[str, str]) -> TableRef | None:
+    """Return the table from whose rows a topic has started, if any. ``properties`` are those of the log."""
+    return target.resolve(log.spark, log.root, log.name, properties.get(ADOPTED_TABLE, ""))
+
+
+def is_on_trial(log: TopicLog, properties: Mapping[str, str]) -> bool:
+    """Return whether a topic has started from a table's rows, and publishes to a table of its own."""
+    return ADOPTED_TABLE in properties and log.config.text(target.SETTING) == "true"
+
+
+def is_trial_of(log: TopicLog, properties: Mapping[str, str], table: TableRef) -> bool:
+    """Return whether a topic has started from a table's rows, and does not publish to it."""
+    return target.is_same(table, locate_adopted(log, properties)) and not target.is_same(table, target.locate(log))
+
+
 def examine(
     spark: SparkSession,
     table: TableRef,
@@ -166,6 +183,24 @@ def examine(
     ordering = _match_columns(table, [*values, *source_only], [name for name, _ in typed], "value column", advice)
     order = list(map(to_topic_name, ordering))
     return ExistingTable(definition, version, keys, values, order, computed, source_only, flag)
+
+
+def match_flag(flag: Flag | None, table: TableRef, schema: StructType) -> Flag | None:
+    """Return a flag with the spelling and the type that it has in a table, or None if the table lacks it.
+
+    Raises:
+        InvalidRequest: The table's column has a type that cannot flag a row.
+    """
+    field = None if flag is None else index_fields(schema).get(fold_name(flag.name))
+    if field is None:
+        return None
+    if field.dataType.typeName() not in TYPES:
+        raise InvalidRequest(
+            f"{table}: {field.name} is {field.dataType.simpleString().upper()}, so it cannot flag deleted rows.",
+            effect=NOTHING_WRITTEN,
+            fix="Name a BOOLEAN column that is true in a deleted row, or a TIMESTAMP that is NULL in a live row.",
+        )
+    return Flag(field.name, field.dataType.typeName())
 
 
 def _find_source_column(text: str, stored: Sequence[str], source_types: Mapping[str, str]) -> tuple[str, str | None]:

@@ -46,10 +46,11 @@ class Trial:
 
     def merge(self, *rows, deleted=0):
         """Write as the old job does. Each row is the SQL of its values."""
+        columns = self.lake.spark.table(self.table).columns
+        marker = "" if "op" in columns else f", if(id = {deleted}, 'D', 'U') AS op"
         self.sql(
-            f"MERGE INTO {self.table} t USING (FROM VALUES {', '.join(f'({row})' for row in rows)}"
-            f" AS v({', '.join(self.lake.spark.table(self.table).columns)})) s ON t.id = s.id"
-            f" WHEN MATCHED AND s.id = {deleted} THEN DELETE"
+            f"MERGE INTO {self.table} t USING (SELECT *{marker} FROM VALUES {', '.join(f'({row})' for row in rows)}"
+            f" AS v({', '.join(columns)})) s ON t.id = s.id WHEN MATCHED AND s.op = 'D' THEN DELETE"
             " WHEN MATCHED THEN UPDATE SET * WHEN NOT MATCHED THEN INSERT *"
         )
 

@@ -9,6 +9,11 @@ from deltalake import write_deltalake
 from lakelog import InvalidRequest, Lake, NotFound
 from lakelog.job import entry
 from lakelog.log.ledger import LedgerEntry, SourceToken
+from lakelog.model.names import TableRef
+from lakelog.publishing.comparison import pairing
+from lakelog.publishing.comparison.scope import NO_SOURCES
+from lakelog.publishing.comparison.verdict import judge
+from lakelog.storage import frames
 from tests.job.catalogs import create_schema
 from tests.platforms.connect_server import connect_to
 from tests.sources.table.bronze import ORDERED
@@ -158,3 +163,31 @@ def test_a_skipped_insert_is_a_mistake_and_the_clock_is_not_compared(lake, tmp_p
     (result,) = lake.compare({"topics": {"t": {"sources": [source]}}}, topic="t", with_table=tmp_path / "theirs")
     assert {key: cause for key, (cause, _) in explain(result).items()} == {1: "unexplained", 2: "mistake"}
     assert result.skipped_columns == ["day"]
+
+
+@pytest.mark.long
+@pytest.mark.classic("It reads the JVM's query plans")
+def test_no_side_is_broadcast_however_small_spark_estimates_it(lake, spark, tmp_path, monkeypatch):
+    topic = lake.create_topic("t", key="id BIGINT", value="qty BIGINT")
+    topic.append([{"id": key, "qty": 1} for key in (1, 2, 3)])
+    topic.merge()
+    table = TableRef(path=str(tmp_path / "theirs"))
+    write(table.path, "id qty", [(1, 1), (2, 1), (3, 9)])
+    spark.sql(f"UPDATE {table.sql()} SET qty = 5 WHERE id = 2")
+    checkpoint = frames.checkpoint_lazily
+    plans = []
+
+    def record_plan(frame, **options):
+        plans.append(frame._jdf.queryExecution().sparkPlan().toString())
+        return checkpoint(frame, **options)
+
+    def count_broadcasts(version):
+        plans.clear()
+        verdict = judge(topic.log, {}, table, version=version, scope=NO_SOURCES, is_trial=True, is_loaded=True)
+        assert (verdict.disagreements, len(verdict.edits.found)) == ({"wrote": 1}, version)
+        return "".join(plans).count("BroadcastHashJoin")
+
+    monkeypatch.setattr(frames, "checkpoint_lazily", record_plan)
+    assert count_broadcasts(1) == 0
+    monkeypatch.setattr(pairing, "hint_shuffle", lambda side: side)
+    assert count_broadcasts(0) > 0

@@ -1,14 +1,16 @@
 """Which commits in a table's history count as manual edits, and which as the old job's."""
 
+import datetime
+
 import pytest
 
-from lakelog.publishing.comparison.manual_edits import find_edits
+from lakelog.publishing.merge_history.commits import classify_commits
 
 COMMITS = {
     "create": ("CREATE OR REPLACE TABLE AS SELECT", {}),
     "upsert": ("MERGE", {"notMatchedPredicates": '[{"actionType":"insert"}]'}),
     "trino": ("MERGE", {"queryId": "1"}),
-    "merge": ("MERGE", {"notMatchedPredicates": "[]"}),
+    "merge": ("MERGE", {"notMatchedPredicates": "[]", "matchedPredicates": '[{"actionType":"delete"}]'}),
     "insert": ("WRITE", {"mode": "Append"}),
     "overwrite": ("WRITE", {"mode": "Overwrite"}),
     "stream": ("STREAMING UPDATE", {"outputMode": "Append"}),
@@ -18,14 +20,13 @@ COMMITS = {
 
 
 def build_history(names):
-    """Return the commits with these names as versions 0, 1 and so on, newest first."""
+    """Return the commits with these names as versions 0, 1 and so on, a second apart, newest first."""
     commits = []
     for version, name in enumerate(names.split()):
         operation, parameters = COMMITS.get(name, (name.upper(), {}))
         tag = '{"lakelog": "publish"}' if name == "publish" else None
-        commits.append(
-            {"version": version, "operation": operation, "operationParameters": parameters, "userMetadata": tag}
-        )
+        commit = {"version": version, "operation": operation, "operationParameters": parameters, "userMetadata": tag}
+        commits.append(commit | {"timestamp": datetime.datetime.fromtimestamp(version, datetime.timezone.utc)})
     return commits[::-1]
 
 
@@ -52,11 +53,27 @@ def build_history(names):
     ],
 )
 def test_edits_are_the_statements_that_the_job_does_not_use(earlier, trial, expected):
-    edits = find_edits(build_history(f"{earlier} {trial}"), after=len(earlier.split()) - 1)
+    edits = classify_commits(build_history(f"{earlier} {trial}"), {}).find_edits(after=len(earlier.split()) - 1)
     assert (list(map(str, edits.found)), edits.expired) == (expected, None)
 
 
 @pytest.mark.parametrize(("oldest", "expired"), [(2, None), (3, 2)])
 def test_expired_commits_count_only_if_they_belong_to_the_trial(oldest, expired):
     history = build_history("create upsert update upsert delete")[:-oldest]
-    assert find_edits(history, after=1).expired == expired
+    assert classify_commits(history, {}).find_edits(after=1).expired == expired
+
+
+@pytest.mark.parametrize(
+    ("names", "is_routine"), [("create upsert merge upsert merge", True), ("create upsert upsert merge", False)]
+)
+def test_a_deleting_merge_is_either_a_statement_of_the_job_or_an_edit(names, is_routine):
+    history = classify_commits(build_history(names), {})
+    actions = [clause.action for statement in history.statements for clause in statement.clauses]
+    assert ("DELETE" in actions) == is_routine
+    assert bool(history.find_edits(after=0).found) == history.may_have_manual_deletes(0) == (not is_routine)
+
+
+def test_a_delete_may_hide_in_expired_commits_but_not_before_the_time():
+    commits = build_history("create upsert delete upsert update upsert")
+    assert not classify_commits(commits, {}).may_have_manual_deletes(3000)
+    assert classify_commits(commits[:3], {}).may_have_manual_deletes(3000)

@@ -7,9 +7,12 @@ import pytest
 from deltalake import DeltaTable, write_deltalake
 
 from lakelog.model.names import TableRef
-from lakelog.sources.merge_history.conditions import parse_condition
-from lakelog.sources.merge_history.judging import TopicRules
-from lakelog.sources.merge_history.review import review_clauses, review_history
+from lakelog.publishing.definition import Definition
+from lakelog.publishing.merge_history.commits import classify_commits, read_job_history
+from lakelog.publishing.merge_history.conditions import parse_condition
+from lakelog.publishing.merge_history.judging import TopicRules
+from lakelog.publishing.merge_history.review import review_history
+from tests.adoption.shop import read_version
 
 COLUMNS = {"id": "int", "state": "string", "rev": "int", "unit price": "double", "hash": "string"}
 # The numbers are those of the table's columns from 20 on, and of the source's from 10 on. Only the source has op#15.
@@ -33,12 +36,16 @@ def merge(*, update=(None,), delete=(), insert=(None,), absent=(), on=ON):
     }
 
 
-def review(*commits, **rules):
-    """Review commits, oldest first. Each is the parameters of a MERGE, or a whole row of the history."""
+def review_commits(*commits, keys=("id",), **rules):
+    """Review commits from version 1 on. Each is the parameters of a MERGE, or a whole row of the history."""
     rows = [commit if "operation" in commit else {"operationParameters": commit} for commit in commits]
     defaults = {"operation": "MERGE", "operationParameters": {}, "userMetadata": None}
-    history = [{"version": version, **defaults, **row} for version, row in enumerate(rows)]
-    return review_history(history[::-1], COLUMNS, TopicRules(["id"], **rules))
+    history = [{"version": version, **defaults, **row} for version, row in enumerate(rows, 1)]
+    return review_history(classify_commits(history[::-1], COLUMNS), TopicRules(keys, **rules))
+
+
+def review(*commits, **rules):
+    return review_commits(*commits, **rules).clauses
 
 
 def list_unapplied(clauses):
@@ -60,19 +67,58 @@ APPLIED = {
         merge(update=["((rev#12 > rev#22) OR ((rev#12 = rev#22) AND (hash#14 > hash#24)))"]),
         {"order": ["rev", "hash"]},
     ),
-    "deletes": (merge(delete=["(op#15 = D)"], update=["op#15 IN (I,U)"], insert=["NOT (op#15 = D)"]), DELETING),
-    "deletes_if_newer": (merge(delete=["((op#15 = D) AND (rev#12 > rev#22))"]), DELETING | ORDERED),
-    "deletes_under_another_name": (merge(delete=["gone#16"], insert=["NOT gone#16"]), DELETING),
-    "change_feed": (
-        merge(delete=["(_change_type#16 = delete)"], insert=["NOT (_change_type#16 = delete)"]),
-        {"has_own_deletes": True},
+    "newer_as_a_struct": (
+        merge(
+            update=[
+                "(named_struct(rev, rev#22, hash, hash#24) <= cast(named_struct(rev, rev#12, hash, hash#14)"
+                " as struct<rev:int,hash:string>))"
+            ]
+        ),
+        {"order": ["rev", "hash"]},
     ),
-    "ranked": (merge(update=["(rn#16 = 1)"], insert=["((rn#16 = 1) AND isnotnull(id#10L))"]), PLAIN),
+    "equal_null": (merge(update=["NOT equal_null(state#11, state#21)"]), PLAIN),
+    "changed_and_newer": (merge(update=["((rev#22 < rev#12) AND NOT (hash#14 = hash#24))"]), ORDERED),
+    "deletes": (merge(delete=["(op#15 = D)"], update=["NOT (op#15 = D)"], insert=["NOT (op#15 = D)"]), DELETING),
+    "deletes_if_newer": (merge(delete=["((op#15 = D) AND (rev#12 > rev#22))"]), DELETING | ORDERED),
+    "required_key": (merge(insert=["isnotnull(id#10L)"]), PLAIN),
     "where": (merge(update=["NOT (state#11 = test)"], insert=["NOT (state#11 = test)"]), {"where": "state != 'test'"}),
-    "filter_in_the_function": (merge(update=["(qty#16 > 0)"], insert=["(qty#16 > 0)"]), {"has_transform": True}),
     "dump": (merge(absent=[None]), {"deletes_absent_keys": True}),
-    "pruned_join": (merge(on=f"({ON} AND state#21 IN (a,b))"), PLAIN),
     "only_inserts": (merge(update=[]), {"only_inserts": True}),
+}
+# Spark's text of a condition, and the same as a user would write it.
+MARKERS = {
+    "op#15 IN (D,X)": "OP='X' or `op` == \"D\"",
+    "(lower(op#15) = d)": "LOWER( op ) = 'd'",
+    "((op#15 = D) OR (qty#16 <= 0))": "op in ('D') OR NOT(qty>0)",
+    "((op#15 = D) AND (unit price#13 < -1.0))": "op = 'D' AND `unit price` < -1",
+    "isnotnull(deleted_at#16)": "deleted_at is not null",
+    "gone#16": "gone = true",
+    "NOT alive#16": "alive = false",
+    "(cast(op#15 as int) = 1)": "op = 1 -- a delete",
+}
+APPLIED |= {
+    f"marker {sql}": (merge(delete=[text], insert=[f"NOT ({text})"]), {"delete_when": sql})
+    for text, sql in MARKERS.items()
+}
+UNCHECKED = {
+    "forced": (merge(update=["((rev#12 > rev#22) OR (op#15 = F))"]), ORDERED),
+    "newer_or_changed": (merge(update=["((rev#12 > rev#22) OR NOT (hash#14 = hash#24))"]), ORDERED),
+    "newer_in_either": (merge(update=["((rev#12 > rev#22) OR (hash#14 > hash#24))"]), {"order": ["rev", "hash"]}),
+    "much_newer": (merge(update=["(rev#12 > (rev#22 + 5))"]), ORDERED),
+    "next": (merge(update=["(rev#12 = rev#22)"]), ORDERED),
+    "finer_order": (merge(update=["(rev#12 >= rev#22)"]), {"order": ["rev", "hash"]}),
+    "position": (merge(update=["(rev#12 > rev#22)"]), {"has_positions": True}),
+    "clock": (merge(update=["(rev#12 > rev#22)"]), {"ignored": ["rev"]}),
+    "listed_operations": (merge(delete=["(op#15 = D)"], update=["op#15 IN (I,U)"]), DELETING),
+    "deletes_under_another_name": (merge(delete=["gone#16"]), DELETING),
+    "deletes_fewer": (merge(delete=["((op#15 = D) AND (qty#16 = 0))"]), DELETING),
+    "change_feed": (merge(delete=["(_change_type#16 = delete)"]), {"has_own_deletes": True}),
+    "ranked": (merge(update=["(rn#16 = 1)"]), PLAIN),
+    "filter_in_the_function": (merge(insert=["(unit price#13 > 0.0)"]), {"has_transform": True}),
+    "another_filter": (merge(insert=["NOT (state#11 = test)"]), {"where": "state != 'demo'"}),
+    "pruned_join": (merge(on=f"({ON} AND state#21 IN (a,b))"), PLAIN),
+    "wider_join": (merge(on=f"({ON} AND (state#21 = state#11))"), PLAIN),
+    "computed_join": (merge(on="(abs(id#20) = id#10L)"), PLAIN),
 }
 UNAPPLIED = {
     "closed": (merge(update=["NOT (state#21 = closed)"]), PLAIN, "WHEN MATCHED AND t.state != 'closed' THEN UPDATE"),
@@ -87,10 +133,12 @@ UNAPPLIED = {
         "WHEN MATCHED AND state != 'closed' THEN UPDATE",
     ),
     "no_ordering": (merge(update=["(rev#12 > rev#22)"]), PLAIN, "WHEN MATCHED AND s.rev > t.rev THEN UPDATE"),
-    "forced": (
-        merge(update=["((rev#12 > rev#22) OR (op#15 = F))"]),
-        ORDERED,
-        "WHEN MATCHED AND (s.rev > t.rev OR s.op = 'F') THEN UPDATE",
+    "older": (merge(update=["(rev#12 < rev#22)"]), ORDERED, "WHEN MATCHED AND s.rev < t.rev THEN UPDATE"),
+    "longer_key": (merge(), {"keys": ["id", "rev"]}, "ON t.id = s.id"),
+    "inverted_marker": (
+        merge(delete=["(op#15 = D)"], update=[]),
+        {"delete_when": "op != 'D'", "only_inserts": True},
+        "WHEN MATCHED AND s.op = 'D' THEN DELETE",
     ),
     "no_deletes": (
         merge(delete=["(op#15 = D)"], insert=["NOT (op#15 = D)"]),
@@ -113,7 +161,7 @@ UNAPPLIED = {
 @pytest.mark.parametrize(("parameters", "rules"), APPLIED.values(), ids=APPLIED)
 def test_a_job_that_the_topic_matches_raises_no_alarm(parameters, rules):
     clauses = review(parameters, **rules)
-    assert list_unapplied(clauses) == []
+    assert [clause.text for clause in clauses if clause.state != "applied"] == []
     assert clauses[0].choice == "the key id"
     assert all(clause.choice for clause in clauses)
 
@@ -123,6 +171,31 @@ def test_the_clause_without_an_equivalent_is_pointed_out(parameters, rules, text
     assert list_unapplied(review(parameters, **rules)) == [text]
 
 
+@pytest.mark.parametrize(("parameters", "rules"), UNCHECKED.values(), ids=UNCHECKED)
+def test_a_clause_without_a_proof_is_not_checked_and_makes_ties_count(parameters, rules):
+    found = review_commits(parameters, **rules)
+    assert [(clause.state, clause.choice) for clause in found.open_clauses] == [("not checked", "not checked")]
+    assert (found.list_warnings(), found.other_order) == ([], None)
+
+
+@pytest.mark.parametrize("order", [[], ["made"], ["rev"], ["hash"], ["hash", "rev"]])
+def test_the_advice_names_the_whole_order_at_once(order):
+    parameters = merge(update=["(((hash#14 > hash#24) AND (rev#12 = rev#22)) OR (rev#22 < rev#12))"])
+    found = review_commits(parameters, order=order)
+    (warning,) = found.list_warnings()
+    assert warning.endswith("start again with order_by='rev,hash', trial=True, replace=True.")
+    assert [pair.target for pair in found.other_order.pairs] == ["rev", "hash"]
+    assert review_commits(parameters, order=["rev", "hash"]).open_clauses == []
+
+
+def test_an_order_whose_direction_is_unknown_does_not_make_ties_count():
+    # The source has the table's columns in the same order.
+    parameters = merge(update=["(rev#12 > rev#22)"], on="(id#20 = id#10)")
+    found = review_commits(parameters, **ORDERED)
+    assert (found.clauses[1].state, found.open_clauses) == ("not checked", [])
+    assert "order_by='rev'" in review(parameters, order=["made"])[1].problem
+
+
 def test_only_the_statements_that_the_job_still_runs_count():
     closed = merge(update=["NOT (state#21 = closed)"])
     upsert = merge()
@@ -130,7 +203,7 @@ def test_only_the_statements_that_the_job_still_runs_count():
     own = {"operation": "MERGE", "operationParameters": closed, "userMetadata": '{"lakelog": "publish"}'}
 
     def list_versions(*commits):
-        return sorted({clause.version for clause in review(*commits)})
+        return sorted({clause.version - 1 for clause in review(*commits)})
 
     assert list_versions(closed, closed, upsert, upsert) == [3], "an earlier release of the job"
     assert list_versions(upsert, closed, upsert) == [2], "a manual correction"
@@ -139,7 +212,8 @@ def test_only_the_statements_that_the_job_still_runs_count():
     assert list_versions(upsert, own, own) == [0]
     assert list_versions({"predicate": "(t.id = s.id)"}, {"operation": "WRITE"}) == []
     inserting = merge(update=[])
-    assert list_unapplied(review(inserting, {"operation": "DELETE"}, inserting)) == []
+    replacing = review(*[{"operation": "DELETE"}, inserting] * 3)
+    assert (list_unapplied(replacing), replacing[-1].state) == ([], "not checked"), "it deletes and inserts again"
 
 
 @pytest.mark.parametrize(
@@ -158,6 +232,7 @@ def test_only_the_statements_that_the_job_still_runs_count():
 )
 def test_any_recorded_text_can_be_judged_and_shown(text):
     assert len(review(merge(update=[text], delete=[text], insert=[text], on=text), **DELETING)) == 4
+    assert len(review(merge(delete=["(op#15 = D)"]), delete_when=text, where=text)) == 4
 
 
 def test_a_constant_is_not_split_at_its_words():
@@ -172,7 +247,7 @@ def test_history_that_delta_rs_wrote(tmp_path):
     merger = merger.when_matched_delete("b.op = 'D'").when_matched_update({"rev": "b.rev"}, "a.state <> 'closed'")
     merger.when_not_matched_insert({"id": "b.id"}).execute()
     history = [{"userMetadata": None, **row} for row in DeltaTable(tmp_path).history()]
-    clauses = review_history(history, COLUMNS, TopicRules(["id"], **DELETING))
+    clauses = review_history(classify_commits(history, COLUMNS), TopicRules(["id"], **DELETING)).clauses
     assert [(clause.text, clause.choice) for clause in clauses] == [
         ("ON s.id = t.id", "the key id"),
         ("WHEN MATCHED AND s.op = 'D' THEN DELETE", "delete_when=\"op = 'D'\""),
@@ -193,8 +268,10 @@ def test_histories_that_spark_wrote_by_sql_and_by_the_api(spark, tmp_path):
     rules = TopicRules(["id"], order=["rev"], delete_when="op = 'D'")
 
     def read_verdicts():
-        clauses = review_clauses(spark, table, rules)
-        return [(clause.text, not clause.problem) for clause in clauses if clause.version == clauses[-1].version]
+        version = read_version(spark, table.sql())
+        clauses = review_history(read_job_history(Definition.read(spark, table), version, after=0), rules).clauses
+        states = {"applied": True, "not applied": False, "not checked": None}
+        return [(clause.text, states[clause.state]) for clause in clauses if clause.version == version]
 
     spark.sql(
         f"""MERGE INTO {table.sql()} old USING {{batch}} new ON old.id = new.id
@@ -202,6 +279,8 @@ def test_histories_that_spark_wrote_by_sql_and_by_the_api(spark, tmp_path):
         WHEN MATCHED AND old.state NOT IN ('closed', 'lost') THEN UPDATE SET rev = new.rev
         WHEN MATCHED AND (new.seq > old.rev OR old.rev IS NULL) THEN UPDATE SET rev = new.rev
         WHEN MATCHED AND new.hash IS DISTINCT FROM old.hash THEN UPDATE SET *
+        WHEN MATCHED AND NOT equal_null(new.state, old.state) THEN UPDATE SET *
+        WHEN MATCHED AND (new.rev, new.hash) > (old.rev, old.hash) THEN UPDATE SET *
         WHEN NOT MATCHED AND new.op <> 'D' AND new.id IS NOT NULL THEN INSERT *
         WHEN NOT MATCHED BY SOURCE THEN UPDATE SET state = 'lost'""",
         # Spark numbers the columns when it defines them, so only a new query has them in another order.
@@ -213,6 +292,12 @@ def test_histories_that_spark_wrote_by_sql_and_by_the_api(spark, tmp_path):
         ("WHEN MATCHED AND t.state NOT IN ('closed', 'lost') THEN UPDATE", False),
         ("WHEN MATCHED AND (s.seq > t.rev OR t.rev IS NULL) THEN UPDATE", True),
         ("WHEN MATCHED AND s.hash IS DISTINCT FROM t.hash THEN UPDATE", True),
+        ("WHEN MATCHED AND s.state IS DISTINCT FROM t.state THEN UPDATE", True),
+        (
+            "WHEN MATCHED AND named_struct(rev, s.rev, hash, s.hash) > named_struct(rev, t.rev, hash, t.hash)"
+            " THEN UPDATE",
+            False,
+        ),
         ("WHEN NOT MATCHED AND s.op != 'D' THEN INSERT", True),
         ("WHEN NOT MATCHED BY SOURCE THEN UPDATE", False),
     ]

@@ -71,7 +71,9 @@ def test_required_column_is_filled_on_insert_only(spark, lake, bronze, options):
     spark.sql(f"INSERT INTO {bronze} VALUES (1, 11, 2, 'U', 2), (2, NULL, 7, 'D', 2), (3, 33, 2, 'U', 2)")
     spark.sql(f"INSERT INTO {bronze} VALUES (2, 25, 5, 'U', 3)")
     applied = "(1, 11, 1, 2), (2, 25, 3, 5), (3, 33, 1, 2), (4, 40, 1, 1), (5, 50, 1, 1)"
-    spark.sql(f"INSERT OVERWRITE {orders} SELECT *, {THEN} FROM VALUES {applied}")
+    spark.sql(
+        f"INSERT OVERWRITE {orders} SELECT *, if(col4 > 1, {THEN} + INTERVAL 1 DAY, {THEN}) FROM VALUES {applied}"
+    )
     spark.sql(f"DELETE FROM {orders} WHERE id IN (3, 5)")
     before = read_rows(spark, orders)
     switched = lake.adopt("orders", **options, correct=False)

@@ -25,6 +25,8 @@ DAYS = {
     2: [(1, 11, 2, "U"), (2, 20, 2, "D"), (3, 30, 1, "I"), (6, 61, 2, "U"), (7, 70, 1, "I")],
     3: [(1, 10, 3, "U"), (4, 41, 2, "D"), (8, 80, 1, "I")],
     4: [(3, 30, 1, "I"), (5, 51, 2, "U"), (7, 71, 2, "D"), (9, 90, 1, "I")],
+    5: [(5, 52, 3, "U"), (10, 100, 1, "I")],
+    6: [(6, 62, 3, "U"), (9, 91, 2, "D"), (11, 110, 1, "I")],
 }
 STAMPS = ("created_at", "updated_at")
 INSERT = "WHEN NOT MATCHED THEN INSERT *"
@@ -57,6 +59,9 @@ class Job:
     Attributes:
         advice: The options that `compare` should suggest, which are then added.
         ties: The number of ties that it should report.
+        differing: The number of keys that differ without the advice.
+        tie_options: The options that keep later ties from changing a row. No advice names them, as they could hide
+            a difference in the input.
     """
 
     columns: str
@@ -65,9 +70,12 @@ class Job:
     feed: Callable = Bronze
     advice: dict = field(default_factory=dict)
     ties: int = 0
+    differing: int = 0
+    tie_options: dict = field(default_factory=dict)
+    days: dict = field(default_factory=lambda: DAYS)
 
     def merge(self, spark, table, day):
-        rows = ", ".join(str((*event, day)) for event in DAYS[day])
+        rows = ", ".join(str((*event, day)) for event in self.days[day])
         batch = spark.sql(f"FROM VALUES {rows} AS t({', '.join(FIELDS)})")
         batch = self.options.get("transform", lambda rows: rows)(batch).selectExpr(*self.options.get("select", "*"))
         batch.createOrReplaceTempView("batch")
@@ -95,7 +103,7 @@ JOBS = {
             "delete_when": "op = 'D'",
             "select": ["*", "qty * 2 AS net", "net + 1 AS gross", "current_timestamp() AS updated_at"],
         },
-        advice={"change_only": "day,updated_at"},
+        tie_options={"change_only": "day,updated_at"},
         ties=1,
     ),
     "compares_a_hash": Job(
@@ -105,6 +113,8 @@ JOBS = {
         {"select": ["id", "qty", "md5(string(qty)) AS hash", "now() AS created_at", "created_at AS updated_at"]},
         feed=Folder,
         advice={"insert_only": "created_at", "change_only": "updated_at"},
+        # Orders 1 and 6 are updated, but order 1 then has a pending change.
+        differing=1,
     ),
     "only_inserts": Job("id BIGINT, qty BIGINT, day BIGINT", INSERT, {"insert_only": "*"}),
     "reads_a_staging_table_and_leaves_a_default": Job(
@@ -142,16 +152,15 @@ def play(job, lake, feed, folder):
     job.merge(spark, production, 2)
     feed.send(3, DAYS[3])
     (compared,) = lake.compare(trial.configuration, topic="orders", with_table=path)
-    assert (compared.failure, compared.ties) == (None, job.ties), compared.describe()
+    assert (compared.mistakes, compared.unexplained, compared.ties) == (0, job.differing, job.ties), compared.describe()
     assert dict(re.findall(r"""with (\w+)=['"](.*?)['"]""", " ".join(compared.warnings))) == job.advice
-    assert job.advice or not compared.warnings
+    assert job.advice or job.ties or not compared.warnings
 
     before = read_rows(spark, production)
     shutil.copytree(path, folder / "copy")
-    # The advice on a tie would hide it from the switch.
-    switched = lake.adopt("orders", path, **options, **({} if job.ties else job.advice), correct=True)
-    if job.ties:
-        lake.adopt("orders", path, **options, **job.advice)
+    switched = lake.adopt("orders", path, **options, **job.advice, correct=True)
+    if job.tie_options:
+        lake.adopt("orders", path, **options, **job.tie_options)
     job.merge(spark, reference, 3)
     assert read_rows(spark, production, before) == read_rows(spark, reference, before)
     assert (switched.corrected, switched.kept, switched.applied) == (0, job.ties, compared.pending)

@@ -2,18 +2,22 @@
 
 Each case prepares one old job and its source. All of its trials run beside that job at once, as separate topics.
 The mistakes are spread over the cases, which together have each kind of source with and without an ordering column.
+
+Each mistake is also tried with its advice followed as printed. CI runs the cases that are marked as required.
 """
 
 import contextlib
+import re
+import shutil
 from collections.abc import Callable, Mapping
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 
 import pytest
 from pyspark.sql import functions as F
 
-from lakelog import GateFailed, Lake
+from lakelog import GateFailed, Lake, LakelogError, LakelogWarning
 from tests.adoption.shop import Folder, Kafka, read_version
-from tests.adoption.test_ordinary_jobs import DAYS, JOBS, LOOKUP, Bronze, Job, clean, read_rows
+from tests.adoption.test_ordinary_jobs import DAYS, INSERT, JOBS, LOOKUP, Bronze, Job, Staging, clean, read_rows
 from tests.job.catalogs import create_schema
 from tests.platforms.connect_server import connect_to
 from tests.sources.kafka.broker import running
@@ -22,6 +26,9 @@ pytestmark = [pytest.mark.long, pytest.mark.filterwarnings("ignore::lakelog.Lake
 
 ORDERED = JOBS["deletes_on_op_with_computed_columns_and_a_clock"]
 HASHED = JOBS["compares_a_hash"]
+HASHED = replace(HASHED, options=HASHED.options | HASHED.advice)
+RESTART = {"trial": True, "replace": True}
+ACCEPT = {"accept_differences": True}
 # Most mistakes would stop the search for the old job's position. The wrong trials get past that by stating it.
 AFTER_FIRST_DAY = {
     Folder: {"starting_after": "1.json"},
@@ -32,11 +39,12 @@ AFTER_FIRST_DAY = {
 
 @dataclass(frozen=True)
 class Mistake:
-    """The options that replace a job's own, and what the error should then report."""
+    """The options that replace a job's own, and what the error should then report, with its own ``advice``, if any."""
 
     options: Mapping
     disagreements: Mapping[str, int]
     columns: list[str] = field(default_factory=list)
+    advice: Mapping = field(default_factory=dict)
 
 
 @dataclass(frozen=True)
@@ -77,8 +85,8 @@ CASES = {
         ORDERED,
         Bronze,
         {
-            "missing_delete": Mistake({"delete_when": "none"}, {"lacks": 3}),
-            "wrong_key": Mistake({"key_columns": "id,day"}, {"lacks": 9}),
+            "missing_delete": Mistake({"delete_when": "none"}, {"lacks": 3, "chose": 1}, ["day"]),
+            "wrong_key": Mistake({"key_columns": "id,day"}, {"lacks": 9}, advice={"key_columns": "id", **RESTART}),
         },
     ),
     "kafka_without_ordering": Case(
@@ -96,40 +104,106 @@ CASES = {
 }
 
 
-@pytest.mark.parametrize(
-    "case",
-    [
-        pytest.param(case, id=name, marks=[pytest.mark.integration] if case.feed is Kafka or case.over_connect else [])
-        for name, case in CASES.items()
-    ],
+# Order 1 gets rev 3, and then a late rev 2. Its ``made`` never changes.
+REVISED = Job(
+    "id BIGINT, qty BIGINT, rev BIGINT, made BIGINT, created_at TIMESTAMP",
+    f"WHEN MATCHED AND s.rev > t.rev THEN UPDATE SET qty = s.qty, rev = s.rev {INSERT}",
+    {"order_by": "rev", "select": ["*", "id * 100 AS made", "now() AS created_at"], "insert_only": "created_at"},
+    days={
+        1: DAYS[1],
+        2: [(1, 13, 3, "U"), (7, 70, 1, "I")],
+        4: [(1, 12, 2, "U")],
+        5: [(2, 22, 2, "U")],
+        6: [(2, 21, 1, "U"), (3, 32, 2, "U")],
+    },
 )
-def test_each_mistake_stops_the_switch_and_the_right_trial_passes(case, lake, spark, tmp_path):
+BUSY = replace(REVISED, days=REVISED.days | {4: [(1, 12, 2, "U"), (8, 80, 1, "I")]})
+FLAGGING = Job(
+    "id BIGINT, qty BIGINT, rev BIGINT, is_deleted BOOLEAN",
+    "WHEN MATCHED AND s.op = 'D' THEN UPDATE SET rev = s.rev, is_deleted = true"
+    " WHEN MATCHED THEN UPDATE SET qty = s.qty, rev = s.rev, is_deleted = false"
+    " WHEN NOT MATCHED THEN INSERT (id, qty, rev, is_deleted) VALUES (s.id, s.qty, s.rev, false)",
+    {"order_by": "rev", "delete_when": "op = 'D'", "soft_delete": "is_deleted"},
+    days={1: DAYS[1], 2: DAYS[2], 5: [(2, 22, 3, "U")], 6: [(4, 40, 2, "D")]},
+)
+BY_REV = {"order_by": "rev", **RESTART}
+# The advice for these names an option.
+ADVISED = {
+    "constant_order": (REVISED, Mistake({"order_by": "made"}, {"chose": 1}, ["qty", "rev"], BY_REV)),
+    "constant_order_and_another_change": (BUSY, Mistake({"order_by": "made"}, {"chose": 1}, ["qty", "rev"], BY_REV)),
+    "no_order": (REVISED, Mistake({"order_by": "none"}, {"chose": 1}, ["qty", "rev"], BY_REV)),
+    "no_insert_only": (
+        REVISED,
+        Mistake({"insert_only": None}, {"kept": 1}, ["created_at"], {"insert_only": "created_at"}),
+    ),
+    "wrong_insert_only": (BUSY, Mistake({"insert_only": "created_at,qty"}, {"wrote": 1}, ["qty"])),
+    "no_soft_delete": (
+        FLAGGING,
+        Mistake({"soft_delete": "none"}, {"wrote": 2}, ["is_deleted"], {"soft_delete": "is_deleted", **RESTART}),
+    ),
+}
+MISTAKES = {name: (Case(job, Bronze, {}), mistake) for name, (job, mistake) in ADVISED.items()}
+MISTAKES |= {name: (case, mistake) for case in CASES.values() for name, mistake in case.mistakes.items()}
+REQUIRED = (
+    "folder_without_ordering",
+    "table_with_ordering",
+    "constant_order-corrected",
+    "no_insert_only-corrected",
+    "no_soft_delete-corrected",
+)
+
+
+def mark(name, case, *others):
+    marks = [pytest.mark.integration] if case.feed is Kafka or case.over_connect else []
+    return pytest.param(case, *others, id=name, marks=[pytest.mark.required] if name in REQUIRED else marks)
+
+
+@contextlib.contextmanager
+def open_shop(case, lake, folder):
+    """Yield a lake, a feed, and the table as `adopt` and as SQL name it. The job has applied the first day."""
     with contextlib.ExitStack() as stack:
-        table = str(tmp_path / "orders")
+        table = str(folder / "orders")
+        production = f"delta.`{table}`"
         if case.over_connect:
-            schema = stack.enter_context(create_schema(spark))
-            lake = Lake(stack.enter_context(connect_to(spark)), schema)
-            table = f"{schema}.production"
-        place = stack.enter_context(running(tmp_path / "broker")) if case.feed is Kafka else tmp_path
-        play(case, lake, case.feed(lake.spark, place), table)
+            schema = stack.enter_context(create_schema(lake.spark))
+            lake = Lake(stack.enter_context(connect_to(lake.spark)), schema)
+            table = production = f"{schema}.production"
+        feed = case.feed(lake.spark, stack.enter_context(running(folder / "broker")) if case.feed is Kafka else folder)
+        lake.spark.sql(f"CREATE TABLE {production} ({case.job.columns}) USING delta")
+        run_job(case.job, feed, lake.spark, production, 1)
+        yield lake, feed, table, production
 
 
-def play(case, lake, feed, table):
+def run_job(job, feed, spark, table, *days):
+    for day in filter(job.days.__contains__, days):
+        feed.send(day, job.days[day])
+        job.merge(spark, table, day)
+
+
+def list_options(job, feed):
+    return {"source": feed.location, "key_columns": "id", "order_by": "none", "delete_when": "none", **job.options}
+
+
+def read_advice(text):
+    """Return each group of options that a message tells the user to add."""
+    groups = re.findall(r"(?:with|add|use) ((?:\w+=(?:'[^']*'|True)(?:, )?)+)", text)
+    return [eval(f"dict({group})") for group in groups]
+
+
+@pytest.mark.parametrize("case", [mark(name, case) for name, case in CASES.items()])
+def test_each_mistake_stops_the_switch_and_the_right_trial_passes(case, lake, tmp_path):
+    with open_shop(case, lake, tmp_path) as shop:
+        play(case, *shop)
+
+
+def play(case, lake, feed, table, production):
     spark = lake.spark
-    job = case.job
-    production = table if case.over_connect else f"delta.`{table}`"
-    spark.sql(f"CREATE TABLE {production} ({job.columns}) USING delta")
-    feed.send(1, DAYS[1])
-    job.merge(spark, production, 1)
-
-    right = {"source": feed.location, "key_columns": "id", "order_by": "none", "delete_when": "none", **job.options}
+    right = list_options(case.job, feed)
     wrong = {name: right | AFTER_FIRST_DAY[case.feed] | mistake.options for name, mistake in case.mistakes.items()}
     trial = lake.adopt("orders", table, **right, trial=True)
     for name, options in wrong.items():
         lake.adopt(name, table, **options, trial=True)
-    for day in (2, 3, 4):
-        feed.send(day, DAYS[day])
-        job.merge(spark, production, day)
+    run_job(case.job, feed, spark, production, 2, 3, 4)
     version = read_version(spark, production)
 
     found = {}
@@ -149,3 +223,110 @@ def play(case, lake, feed, table):
     lake.run(trial.configuration)
     assert read_rows(spark, production) == before
     assert found == {name: (mistake.disagreements, mistake.columns) for name, mistake in case.mistakes.items()}
+
+
+@pytest.mark.parametrize(
+    ("case", "mistake", "is_accepted"),
+    [
+        mark(f"{name}-{way}", case, mistake, way == "accepted")
+        for name, (case, mistake) in MISTAKES.items()
+        for way in ("corrected", "accepted")
+    ],
+)
+def test_production_ends_as_the_old_job_would_leave_it_after_each_advice(case, mistake, is_accepted, lake, tmp_path):
+    with open_shop(case, lake, tmp_path) as (lake, feed, table, production):
+        spark = lake.spark
+        right = list_options(case.job, feed) | AFTER_FIRST_DAY[case.feed]
+        options = right | mistake.options
+        lake.adopt("orders", table, **options, trial=True)
+        run_job(case.job, feed, spark, production, 2, 3, 4)
+        with pytest.raises(GateFailed) as caught:
+            lake.adopt("orders", table, **options, correct=True)
+        details = caught.value.details
+        assert (details["disagreements"], sorted(details["columns"])) == (mistake.disagreements, mistake.columns)
+        assert read_advice(str(caught.value)) == [*filter(None, [mistake.advice]), RESTART, ACCEPT]
+
+        if is_accepted:
+            before = read_rows(spark, production)
+            switched = lake.adopt("orders", table, **options, **ACCEPT, correct=True)
+            assert read_rows(spark, production) == before
+            assert "each change is written as the trial would have written it" in " ".join(switched.notes)
+            return
+        # Without advice of its own, the error says to correct the cause and to start again.
+        options = options | mistake.advice if mistake.advice else right | RESTART
+        if options.pop("replace", False):
+            lake.adopt("orders", table, **options, replace=True)
+        run_job(case.job, feed, spark, production, 5)
+        before = read_rows(spark, production)
+        reference = copy_table(spark, production, tmp_path)
+        switched = lake.adopt("orders", table, **options | {"trial": False}, correct=True)
+        assert read_rows(spark, production) == before
+        run_job(case.job, feed, spark, reference, 6)
+        lake.run(switched.configuration)
+        assert read_rows(spark, production, before) == read_rows(spark, reference, before)
+
+
+def copy_table(spark, table, folder):
+    location = spark.sql(f"DESCRIBE DETAIL {table}").first()["location"]
+    shutil.copytree(location.removeprefix("file:"), folder / "copy")
+    return f"delta.`{folder}/copy`"
+
+
+@pytest.mark.parametrize("removed_rows", [pytest.param("delete", marks=pytest.mark.required), "ignore"])
+def test_a_job_that_skips_unchanged_rows_and_is_one_overwrite_behind_passes(removed_rows, lake, tmp_path):
+    # Each day has all orders. Order 2 only gets a higher rev on day 2, and order 4 on day 3. The job never reads day 4.
+    revisions = {1: (1, 1, 1, 1), 2: (2, 2, 1, 1), 3: (2, 2, 2, 2), 4: (2, 2, 3, 3, 1)}
+    quantities = {1: (10, 20, 30, 40), 2: (11, 20, 30, 40), 3: (11, 20, 31, 40), 4: (11, 20, 32, 41, 50)}
+    job = Job(
+        "id BIGINT, qty BIGINT, rev BIGINT, hash STRING",
+        f"WHEN MATCHED AND s.hash != t.hash THEN UPDATE SET * {INSERT}",
+        {"order_by": "rev", "select": ["*", "md5(string(qty)) AS hash"], "removed_rows": removed_rows},
+        days={
+            day: [(key, *row, "U") for key, row in enumerate(zip(quantities[day], revisions[day], strict=True), 1)]
+            for day in revisions
+        },
+    )
+    with open_shop(Case(job, Staging, {}), lake, tmp_path) as (lake, feed, table, production):
+        spark = lake.spark
+        options = list_options(job, feed) | {"reload_without_feed": True}
+        trial = lake.adopt("orders", table, **options, trial=True)
+        run_job(job, feed, spark, production, 2)
+        (compared,) = lake.compare(trial.configuration, topic="orders", with_table=table)
+        assert (compared.failure, compared.pending, compared.ties) == (None, 0, 1), compared.describe()
+        assert compared.examples[0]["explanation"].endswith("has skipped it as unchanged, and still has rev 1")
+
+        run_job(job, feed, spark, production, 3)
+        reference = copy_table(spark, production, tmp_path)
+        run_job(job, feed, spark, reference, 4)
+        switched = lake.adopt("orders", table, **options)
+        assert (switched.compared.failure, switched.compared.pending, switched.applied) == (None, 4, 4)
+        assert "rev will now advance" in " ".join(switched.notes)
+        expected = read_rows(spark, reference)
+        assert expected[2]["rev"] == 1
+        assert read_rows(spark, production) == expected | {2: expected[2] | {"rev": 2}}
+
+
+def miscount_order_1(rows):
+    if not rows.filter("day = 2").isEmpty():
+        raise ValueError("unexpected delivery")
+    return rows.withColumn("qty", F.when(F.col("id") == 1, -1).otherwise(F.col("qty")))
+
+
+@pytest.mark.required
+def test_a_function_that_is_wrong_for_an_old_row_warns_and_one_that_fails_is_an_error(lake, tmp_path):
+    job = Job("id BIGINT, qty BIGINT, rev BIGINT", f"WHEN MATCHED THEN UPDATE SET * {INSERT}", {"order_by": "rev"})
+    with open_shop(Case(job, Bronze, {}), lake, tmp_path) as (lake, feed, table, production):
+        options = list_options(job, feed) | {"transform": miscount_order_1}
+        with pytest.warns(LakelogWarning, match=r"differs from the table in qty \(1\), of 6 compared rows"):
+            trial = lake.adopt("orders", table, **options, trial=True)
+        run_job(job, feed, lake.spark, production, 2)
+        with pytest.raises(LakelogError, match="unexpected delivery") as compared:
+            lake.compare(trial.configuration, topic="orders", with_table=table)
+        with pytest.raises(LakelogError, match="unexpected delivery") as switched:
+            lake.adopt("orders", table, **options, accept_differences=True)
+        assert (compared.value.name, compared.value.exit_code) == (switched.value.name, switched.value.exit_code)
+        assert (compared.value.details["compared"], read_version(lake.spark, production)) == ([], 2)
+
+        assert "add load=False" in compared.value.fix
+        (loaded,) = lake.compare(trial.configuration, topic="orders", with_table=table, load=False)
+        assert loaded.describe()[0].endswith("in 4 keys, because its input was not loaded")

@@ -5,22 +5,27 @@ import json
 import pytest
 
 from lakelog import InvalidRequest
-from lakelog.adoption.flagged_rows import guess_flag
-from lakelog.sources.merge_history.judging import TopicRules, judge_statements
-from lakelog.sources.merge_history.statements import parse_statement
+from lakelog.model.config import ALL_VECTORS
+from lakelog.publishing.merge_history.commits import classify_commits
+from lakelog.publishing.merge_history.judging import TopicRules
+from lakelog.publishing.merge_history.review import review_history
+from tests.adoption.test_ordinary_jobs import Bronze
+from tests.adoption.test_planted_mistakes import FLAGGING, Case, open_shop, run_job
 
 pytestmark = pytest.mark.filterwarnings("ignore::lakelog.LakelogWarning")
 
 
-def parse(columns, condition=None, action="update"):
-    """Parse an upsert with a clause for the rows that the source lacks."""
+def review(columns, condition=None, action="update", *, matched=(), **rules):
+    """Review an upsert with a clause for the rows that the source lacks, or else with these ``matched`` updates."""
+    absent = [] if matched else [{"actionType": action, "predicate": condition}]
     parameters = {
         "predicate": json.dumps(["(id#20 = id#10)"]),
-        "matchedPredicates": json.dumps([{"actionType": "update"}]),
+        "matchedPredicates": json.dumps([{"actionType": "update", "predicate": text} for text in matched or [None]]),
         "notMatchedPredicates": json.dumps([{"actionType": "insert"}]),
-        "notMatchedBySourcePredicates": json.dumps([{"actionType": action, "predicate": condition}]),
+        "notMatchedBySourcePredicates": json.dumps(absent),
     }
-    return [parse_statement(1, parameters, {"id": "int", **columns})]
+    commit = {"version": 1, "operation": "MERGE", "operationParameters": parameters, "userMetadata": None}
+    return review_history(classify_commits([commit], {"id": "int", **columns}), TopicRules(["id"], **rules))
 
 
 @pytest.mark.parametrize(
@@ -35,8 +40,27 @@ def parse(columns, condition=None, action="update"):
     ],
 )
 def test_the_flag_is_guessed_from_the_condition_or_the_name(columns, condition, expected):
-    assert guess_flag(parse(columns, condition), columns) == expected
-    assert guess_flag(parse(columns, condition, "delete"), columns) is None
+    assert review(columns, condition).flag == expected
+    assert review(columns, condition, "delete").flag is None
+
+
+@pytest.mark.parametrize(
+    ("matched", "text"),
+    [
+        (["(op#15 = D)", None], "WHEN MATCHED AND s.op = 'D' THEN UPDATE"),
+        (["NOT (op#15 = D)", None], "WHEN MATCHED THEN UPDATE"),
+        ([None], "no WHEN MATCHED THEN DELETE"),
+    ],
+)
+def test_a_job_that_updates_the_rows_of_deletes_needs_the_option(matched, text):
+    columns = {"vip": "boolean", "is_deleted": "boolean"}
+    lacking = review(columns, matched=matched, delete_when="op = 'D'")
+    (clause,) = (clause for clause in lacking.clauses if clause.problem)
+    assert (lacking.flag, clause.text) == ("is_deleted", text)
+    assert "start again with soft_delete='is_deleted', trial=True, replace=True" in clause.problem
+    assert review(columns, matched=matched, delete_when="op = 'D'", flag="is_deleted").open_clauses == []
+    # Without deletes, the flag is a column like any other.
+    assert review(columns, matched=matched).flag is None
 
 
 @pytest.mark.parametrize(
@@ -49,7 +73,7 @@ def test_the_flag_is_guessed_from_the_condition_or_the_name(columns, condition, 
     ],
 )
 def test_the_option_stands_for_the_clause(condition, rules, problem):
-    clause = judge_statements(parse({"gone": "boolean", "vip": "boolean"}, condition), TopicRules(["id"], **rules))[-1]
+    clause = review({"gone": "boolean", "vip": "boolean"}, condition, **rules).clauses[-1]
     assert problem in clause.problem if problem else clause.choice == "flags a key that the source lacks in gone"
 
 
@@ -130,3 +154,19 @@ def test_marked_deletes_are_adopted_at_once(spark, cli, tmp_path, monkeypatch):
     assert cli("run --all").code == 0
     assert read_rows(spark, table) == [*rows[:2], (3, "c", 40, True), (4, "back", 40, False)]
     assert cli("verify orders").code == 0
+
+
+@pytest.mark.long
+def test_the_flag_is_proposed_with_a_given_or_a_proposed_delete_condition(lake, tmp_path):
+    with open_shop(Case(FLAGGING, Bronze, {}), lake, tmp_path) as (lake, feed, table, production):
+        run_job(FLAGGING, feed, lake.spark, production, 2)
+        options = {"source": feed.location, "key_columns": "id", "order_by": "rev", "trial": True}
+        with pytest.raises(InvalidRequest, match="Add soft_delete='is_deleted'"):
+            lake.adopt("orders", table, **options, delete_when="op = 'D'")
+        trial = lake.adopt(
+            "orders", table, **options, yes=True, settings={"max.message.bytes": 5000}, deletion_vectors=True
+        )
+        assert {clause.state for clause in trial.clauses} == {"applied"}
+        assert read_rows(lake.spark, trial.trial) == read_rows(lake.spark, table)
+        config = lake.topic("orders").config
+        assert config.text("max.message.bytes") == "5000" and all(map(config.flag, ALL_VECTORS))

@@ -1,4 +1,4 @@
-"""The trials that release 0.8.0 started can switch, if they do what the old job does.
+"""The trials that releases 0.8.0 and 0.9.0 started can switch, if they do what the old job does.
 
 See write_release_8613c0c6.py for their history.
 """
@@ -15,15 +15,16 @@ from tests.tables import unpack_lake
 
 pytestmark = [pytest.mark.long, pytest.mark.filterwarnings("ignore::lakelog.LakelogWarning")]
 
-ARCHIVE = Path(__file__).parent.parent / "data" / "release-8613c0c6.tar.gz"
+DATA = Path(__file__).parent.parent / "data"
+ARCHIVES = {"0.8.0": DATA / "release-8613c0c6.tar.gz", "0.9.0": DATA / "release-97cc68f5-trials.tar.gz"}
 # An hour after the archive's last run, and before any maintenance is due.
 UPGRADED_AT = NOW + 3_600_000
 MASKED = "***@example.com"
 
 
-@pytest.fixture
-def lake(spark, tmp_path):
-    unpack_lake(ARCHIVE, tmp_path)
+@pytest.fixture(params=ARCHIVES)
+def lake(request, spark, tmp_path):
+    unpack_lake(ARCHIVES[request.param], tmp_path)
     spark.sql(f"CREATE SCHEMA {SCHEMA} LOCATION '{tmp_path / 'tables'}'")
     # The folder _lakelog holds only lock files.
     for table in (tmp_path / "tables").glob("[a-z]*"):

@@ -1,5 +1,7 @@
 """The program that wrote tests/data/release-8613c0c6.tar.gz. Run it with release 0.8.0 and an empty FOLDER as argument.
 
+With release 0.9.0, it wrote tests/data/release-97cc68f5-trials.tar.gz.
+
 The archive holds the tables of a catalog schema. Two trials of the table ``production`` are in progress: ``orders``
 has the old job's function, and ``careless`` has one that forgets to mask the addresses. During the trials, the job has
 let a late event win for order 2, and someone has edited order 3.

@@ -21,7 +21,7 @@ from lakelog.checks import adopted_keys
 from lakelog.checks.column_defaults import DEFAULT
 from lakelog.errors import NOTHING_WRITTEN, InvalidConfig, InvalidRequest, Refused
 from lakelog.log.loads import Appends
-from lakelog.metadata.adoption import Takeover
+from lakelog.metadata.adoption import ADOPTION_LOAD_PREFIX, Takeover
 from lakelog.model import config as settings
 from lakelog.model import history_settings, soft_deletes, topic_defaults
 from lakelog.model.arguments import validate_settings
@@ -36,7 +36,6 @@ from lakelog.model.text import choose_hint
 from lakelog.model.topic_properties import NEWEST_ADOPTED
 from lakelog.publishing import adoption, ownership, publish, state, target
 from lakelog.publishing.adoption import ExistingTable
-from lakelog.publishing.comparison.applied import ADOPTION_LOAD_PREFIX
 from lakelog.publishing.conversion import to_topic_name
 from lakelog.publishing.target import SETTING
 from lakelog.storage import frames

@@ -9,7 +9,7 @@ from collections.abc import Callable, Collection, Iterator
 from dataclasses import replace
 
 from lakelog.api.base_lake import BaseLake
-from lakelog.errors import InvalidConfig, InvalidRequest, LakelogError
+from lakelog.errors import InvalidConfig, InvalidRequest, LakelogError, extend_message
 from lakelog.job.commands.each_topic import TopicOutcomes
 from lakelog.job.commands.flags import CompareFlags
 from lakelog.job.config.settings import Settings
@@ -21,15 +21,16 @@ from lakelog.model.hints import name_option
 from lakelog.model.names import TableRef, resolve_root
 from lakelog.model.results.databases import ComparedWithTable
 from lakelog.model.text import choose_hint, format_count, hints_for_topic
+from lakelog.publishing.adoption import is_trial_of
 from lakelog.publishing.comparison.difference_report import report_differences
-from lakelog.publishing.comparison.differences import classify_differences
-from lakelog.publishing.comparison.verdict import is_trial_of, judge
+from lakelog.publishing.comparison.verdict import judge
 from lakelog.publishing.definition import Definition
 from lakelog.sources.append import append_from
 from lakelog.sources.explanations import explain_differences
 from lakelog.sources.jdbc.comparison import Comparison
 from lakelog.sources.jdbc.source import JdbcSource
 from lakelog.sources.table import TableSource
+from lakelog.sources.topic_rules import add_rules
 from lakelog.sources.volatile import find_scope, store_columns
 from lakelog.storage import own_session
 from lakelog.storage.lost_executors import repeat_if_lost
@@ -111,29 +112,33 @@ class _Comparer:
             self._change_ignored_columns(name, table)
             loads = not self._options.no_load
             settings, _ = prepare_databases(self._settings, Engines.of(self._lake), [name], writes=loads)
-            self._load(settings, [name])
+            sources = settings.sources.get(name, ())
+            if loads:
+                self._load_or_fail(settings, name)
             log = self._lake.topic(name).log
-            is_loaded = loads and name not in self._warnings
-            if not settings.sources.get(name) and ledger.list_sources(log):
-                is_loaded = False
-                self._warnings[name] = ["The configuration has none of its sources, so nothing new was loaded."]
-            scope = find_scope(self._lake.topic(name), settings.sources.get(name, ()))
+            lacks_sources = not sources and bool(ledger.list_sources(log))
+            warnings = (
+                ["The configuration has none of its sources, so nothing new was loaded."] if lacks_sources else []
+            )
+            scope = add_rules(find_scope(self._lake.topic(name), sources), sources)
 
             def report(_: object) -> ComparedWithTable:
                 topic = self._lake.topic(name)
                 properties = topic._context.properties
-                if is_trial_of(log, properties, table):
-                    verdict = judge(log, properties, table, version=version, scope=scope, is_loaded=is_loaded)
-                    found = verdict.differences
-                    doubts = [*verdict.predict_stop(is_loaded=is_loaded), *verdict.describe_edits()]
-                else:
-                    found = classify_differences(log, table, version=version, scope=scope, is_loaded=is_loaded)
-                    doubts = []
-                doubts += explain_differences(topic, settings.sources.get(name, ()), found)
-                return report_differences(log, found, doubts)
+                verdict = judge(
+                    log,
+                    properties,
+                    table,
+                    version=version,
+                    scope=scope,
+                    is_trial=is_trial_of(log, properties, table),
+                    is_loaded=loads and not lacks_sources,
+                )
+                doubts = [*verdict.list_doubts(), *explain_differences(topic, sources, verdict.differences)]
+                return report_differences(log, verdict, [*warnings, *verdict.predict_stop(), *doubts])
 
             result = repeat_if_lost(name, report)
-            self._outcomes.results.append(replace(result, warnings=[*self._warnings.get(name, []), *result.warnings]))
+            self._outcomes.results.append(result)
             if result.failure is not None:
                 raise result.failure
         return self._outcomes
@@ -179,13 +184,25 @@ class _Comparer:
             return
         for name in names:
             try:
-                if sources := settings.sources.get(name):
-                    if count := sum(taken.records for taken in append_from(self._lake.topic(name), sources)):
-                        self._say(f"{name}: loaded {format_count(count, 'pending change')}")
+                self._append(settings, name)
             except LakelogError as error:
                 # The comparison itself shows what a sync would have deleted.
                 if error.name != "SYNC_UNCONFIRMED":
                     self._warnings[name] = [f"Pending changes could not be loaded, and count as differences. {error}"]
+
+    def _load_or_fail(self, settings: Settings, name: str) -> None:
+        """Append the pending changes. Without them, whatever another job has written would seem to be in flight."""
+        try:
+            self._append(settings, name)
+        except LakelogError as error:
+            without_load = choose_hint("load=False", "--no-load")
+            extend_message(error, after=f"Nothing was compared. To compare what is loaded, add {without_load}.")
+            raise
+
+    def _append(self, settings: Settings, name: str) -> None:
+        if sources := settings.sources.get(name):
+            if count := sum(taken.records for taken in append_from(self._lake.topic(name), sources)):
+                self._say(f"{name}: loaded {format_count(count, 'pending change')}")
 
     def _await_changes(self, comparisons: dict[str, Comparison], direct: Collection[str]) -> None:
         """Load again until no more suspected keys arrive. One load is enough for a topic that reads the table."""

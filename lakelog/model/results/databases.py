@@ -112,7 +112,8 @@ class ComparedWithTable(Compared):
         pending: The number of keys whose newest change the other job has not reached.
         not_loaded: If the topic's sources were not loaded, the number of keys for which the table may be ahead.
         columns: For each column, the number of ``different`` keys in which it differs.
-        ties: The number of keys for which the table shows another record of the same rank. Neither side is wrong.
+        ties: The number of keys for which the table shows another record of the same rank, or one that the winner
+            only repeats with a higher ordering value. Neither side is wrong.
         compared_columns: The columns besides the key that were compared.
         skip_reasons: Why each of the ``skipped_columns`` was not compared.
         inserts: The number of keys that both sides have inserted since the trial started.
@@ -168,6 +169,9 @@ class ComparedWithTable(Compared):
                 limits.append("no change has been applied by both jobs yet")
             doubt = f", but {', and '.join(limits)}" if limits else ""
             lines = [f"{self.topic}: equal to {table}{exceptions}{doubt}"]
+            if self.not_loaded:
+                keys = format_count(self.not_loaded, "key")
+                lines = [f"{self.topic}: may differ from {table} in {keys}, because its input was not loaded"]
         if self.columns:
             lines.append(f"by column: {', '.join(f'{name} {keys:,}' for name, keys in self.columns.items())}")
         lines.append(f"applied by both jobs: {', '.join(format_count(keys, noun) for noun, keys in changes.items())}")

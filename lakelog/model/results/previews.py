@@ -9,6 +9,11 @@ from lakelog.model.display import render_html_table
 from lakelog.model.results.result import Result
 from lakelog.model.text import format_count
 
+# The states of a clause.
+APPLIED = "applied"
+NOT_APPLIED = "not applied"
+NOT_CHECKED = "not checked"
+
 
 @dataclass(frozen=True)
 class MergeClause(Result):
@@ -19,12 +24,14 @@ class MergeClause(Result):
         text: The clause, without its assignments. ``t`` is the table and ``s`` the source, where the history tells.
         choice: What the topic does in its place. None if it has a problem.
         problem: What the topic does instead, if it will not apply the clause.
+        state: ``applied`` or ``not applied`` if the history proves that, and otherwise ``not checked``.
     """
 
     version: int
     text: str
     choice: str | None
     problem: str | None = None
+    state: str = APPLIED
 
 
 def describe_clauses(clauses: Sequence[MergeClause]) -> list[str]:

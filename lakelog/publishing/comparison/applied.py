@@ -8,13 +8,16 @@ from __future__ import annotations
 
 import itertools
 from collections.abc import Sequence
-from typing import NamedTuple
+from typing import TYPE_CHECKING, NamedTuple
 
 from lakelog.log.loads import Appends
+from lakelog.metadata.adoption import ADOPTION_LOAD_PREFIX
 from lakelog.model.loads import find_origin
+from lakelog.model.records import build_lookup
+from lakelog.model.spark_functions import F
 
-# The start of the token of the load with an adopted table's rows.
-ADOPTION_LOAD_PREFIX = "adopt-"
+if TYPE_CHECKING:
+    from pyspark.sql import Column
 
 
 class Sighting(NamedTuple):
@@ -80,14 +83,10 @@ def find_applied(appends: Appends, partitions: int, sightings: Sequence[Sighting
     return Applied(ends, partial_ends, max(sighting.timestamp_ms for sighting in files), starts, started_ms)
 
 
-def list_deliveries(appends: Appends) -> list[tuple[int, int, int]]:
-    """List the partition, first offset and end offset of the records of each file or table version."""
-    single = {load.id for load in appends.list_loads() if len(load.files) == 1}
-    ranges = {(row.partition, row.first, row.end) for row in appends.rows if row.batch in single}
-    ranges |= {
-        (row.partition, part.first, part.end)
-        for row in appends.rows
-        if row.batch not in single
-        for part in row.file_ranges
-    }
-    return sorted(ranges)
+def is_passed(record: str, applied: Applied) -> Column:
+    """Test whether the other job has passed the record in a struct column. True if there is no record."""
+    partition = F.coalesce(f"{record}.partition", F.lit(0))
+    offset = F.coalesce(f"{record}.offset", F.lit(-1))
+    is_older = F.coalesce(F.unix_millis(f"{record}.timestamp") < applied.before_ms, F.lit(False))
+    is_in_last_load = offset < build_lookup(applied.partial_ends, partition)
+    return (offset < build_lookup(applied.ends, partition)) | (is_in_last_load & is_older)

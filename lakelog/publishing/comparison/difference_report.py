@@ -23,10 +23,13 @@ from lakelog.model.results.databases import (
     ComparedWithTable,
 )
 from lakelog.model.spark_functions import F
+from lakelog.model.text import format_count
 from lakelog.model.topic_log import TopicLog
+from lakelog.publishing.comparison.causes import KEPT, RESEND, Facts, find_rule
 from lakelog.publishing.comparison.differences import Differences
 from lakelog.publishing.comparison.flagged import describe_remains
 from lakelog.publishing.comparison.pairing import DELETE, INSERT, UPDATE
+from lakelog.publishing.comparison.verdict import Verdict
 from lakelog.storage import tables
 
 if TYPE_CHECKING:
@@ -37,32 +40,27 @@ SHOWN_COLUMNS = 3
 SHOWN_CHARACTERS = 60
 
 
-def report_differences(log: TopicLog, differences: Differences, warnings: Sequence[str] = ()) -> ComparedWithTable:
+def report_differences(log: TopicLog, verdict: Verdict, warnings: Sequence[str] = ()) -> ComparedWithTable:
     """Count the differences by kind, cause and column, with examples of each cause. Cost: up to three Spark queries."""
-    rows = differences.rows
+    differences = verdict.differences
     causes = Counter[str]()
     kinds = Counter[str]()
-    changes = Counter(differences.equal_changes)
-    columns: dict[str, int] = {}
-    examples: list[Row] = []
-    with tables.translate_errors(log.name):
-        for cause, kind, change, count in rows.groupBy("cause", "difference", "change").count().collect():
-            causes[cause] += count
-            if cause in (PENDING, TIE):
-                # The table shows a record of the topic, if not the one that has won there.
-                changes[change] += count
-            if cause in (MISTAKE, UNEXPLAINED):
-                kinds[kind] += count
-        if kinds["different"]:
-            names = rows.filter(F.col("cause").isin(MISTAKE, UNEXPLAINED)).selectExpr("explode(columns) AS name")
-            columns = {row["name"]: row["count"] for row in names.groupBy("name").count().collect()}
-        if causes:
-            examples = _collect_examples(rows.filter(F.col("cause") != ERASED))
+    changes = Counter[str | None](differences.equal_changes)
+    for group in verdict.groups:
+        cause = group.ruling.rule.cause
+        causes[cause] += group.keys
+        if cause in (PENDING, TIE):
+            # The table shows a record of the topic, if not the one that has won there.
+            changes[group.change] += group.keys
+        if cause in (MISTAKE, UNEXPLAINED):
+            kinds[group.difference] += group.keys
+    rows = differences.rows.filter(F.col("cause") != ERASED)
+    columns, examples = list_examples(log, differences, rows) if causes else ({}, [])
     warnings = [
         *warnings,
-        *(_advise_on_own_columns(differences) if causes[UNEXPLAINED] else ()),
+        *(_advise_on_own_columns(verdict) if causes[UNEXPLAINED] else ()),
         *advise_on_stamps(differences),
-        *_advise_on_ties(log, differences, examples),
+        *describe_ties(log, verdict),
         *describe_remains(log, differences.remains),
     ]
     return ComparedWithTable(
@@ -73,7 +71,7 @@ def report_differences(log: TopicLog, differences: Differences, warnings: Sequen
         extra=kinds["extra"],
         different=kinds["different"],
         in_flight=causes[PENDING] + causes[NOT_LOADED],
-        examples=[_describe(log, differences, row) for row in examples],
+        examples=examples,
         skipped_columns=list(differences.columns.skipped),
         warnings=[f"It {describe_erased(causes[ERASED])}", *warnings] if causes[ERASED] else list(warnings),
         erased=causes[ERASED],
@@ -81,7 +79,7 @@ def report_differences(log: TopicLog, differences: Differences, warnings: Sequen
         unexplained=causes[UNEXPLAINED],
         pending=causes[PENDING],
         not_loaded=causes[NOT_LOADED],
-        columns=dict(sorted(columns.items(), key=lambda item: (-item[1], item[0]))),
+        columns=columns,
         ties=causes[TIE],
         compared_columns=[field.name for field in differences.columns.compared],
         skip_reasons=differences.columns.skipped,
@@ -91,8 +89,19 @@ def report_differences(log: TopicLog, differences: Differences, warnings: Sequen
     )
 
 
-def _advise_on_own_columns(differences: Differences) -> list[str]:
-    unset, run_ids, gained = differences.own_columns
+def list_examples(log: TopicLog, found: Differences, rows: DataFrame) -> tuple[dict[str, int], list[dict[str, Any]]]:
+    """Return the ``columns`` and ``examples`` of a report for some rows of the differences."""
+    names = rows.filter(F.col("cause").isin(MISTAKE, UNEXPLAINED)).selectExpr("explode(columns) AS name")
+    with tables.translate_errors(log.name):
+        counts = sorted(names.groupBy("name").count().collect(), key=lambda row: (-row["count"], row["name"]))
+        examples = _collect_examples(rows)
+    return dict(map(tuple, counts)), [_describe(log, found, row) for row in examples]
+
+
+def _advise_on_own_columns(verdict: Verdict) -> list[str]:
+    unset, run_ids, gained = verdict.differences.own_columns
+    # Ignoring the job's flag would hide that the topic removes such rows. The clause has its own advice.
+    unset = [name for name in unset if name != verdict.review.flag]
     advice = []
     if gained:
         advice.append(
@@ -126,19 +135,20 @@ def advise_on_stamps(differences: Differences) -> list[str]:
     return advice
 
 
-def _advise_on_ties(log: TopicLog, differences: Differences, examples: Sequence[Row]) -> list[str]:
-    ties = [row for row in examples if row["cause"] == TIE and row["is_tie"]]
-    if not ties:
-        return []
-    advice = "A switch keeps the table's rows for the ties. In later ties, the record that is loaded last wins."
-    names = sorted({name for row in ties for name in row["columns"]})
-    if names and log.rule.versioned:
-        stamps = [field.name for field in differences.columns.stamps]
-        advice += (
-            f" If a new {', '.join(names)} alone should not change a row, repeat adopt with"
-            f" {spell_option('change_only', ','.join([*names, *stamps]))}."
+def describe_ties(log: TopicLog, verdict: Verdict) -> list[str]:
+    """Say how the topic will treat the records that the other job has left out for a good reason."""
+    sentences = []
+    if verdict.count(lambda group: group.ruling.rule.cause == TIE and group.facts.is_tie):
+        sentences.append(
+            "A switch keeps the table's rows for the ties. In later ties, the record that is loaded last wins."
         )
-    return [advice]
+    if resent := verdict.count(lambda group: group.facts.is_resent):
+        order = ", ".join(log.rule.columns)
+        sentences.append(
+            f"The other job skips a record that only raises {order}, as for {format_count(resent, 'key')}. lakelog"
+            f" applies it, so {order} will now advance in such rows."
+        )
+    return sentences
 
 
 def _collect_examples(rows: DataFrame) -> list[Row]:
@@ -158,7 +168,7 @@ def _collect_examples(rows: DataFrame) -> list[Row]:
         "columns",
         "unmatched",
         "copies",
-        "is_tie",
+        "facts",
         "ours.partition",
         "ours.offset",
         "ours.tombstone",
@@ -191,6 +201,10 @@ def _describe(log: TopicLog, differences: Differences, row: Row) -> dict[str, An
 
 def _describe_theirs(log: TopicLog, row: Row) -> str:
     """Say what the other table has for a key, as the rest of a sentence."""
+    facts = Facts.parse(row["facts"])
+    rule = find_rule(facts)
+    if rule.disagreement == KEPT:
+        return f"has kept its {', '.join(row['columns'])}"
     if row["copies"] > 1:
         return f"has {row['copies']:,} rows for the key"
     if row["cause"] in (UNEXPLAINED, NOT_LOADED) and (row["shown_offset"] is None or row["unmatched"]):
@@ -201,10 +215,14 @@ def _describe_theirs(log: TopicLog, row: Row) -> str:
         return "has no row yet"
     if not row["copies"] and row["shown_offset"] is None:
         return "has no row"
-    if row["cause"] == TIE and not row["is_tie"]:
+    if facts.has_rewritten_value:
+        return "has updated an insert-only column"
+    if facts.has_other_filling:
         return "has kept the value of another record"
     shown = _name_record(log, row["shown_version"], row["shown_offset"])
-    if row["is_tie"]:
+    if rule is RESEND:
+        return f"has skipped it as unchanged, and still has {shown}"
+    if facts.is_tie:
         rank = f"with the same {shown}" if log.rule.versioned else "of the same file or commit"
         return f"has {'another record' if row['copies'] else 'applied a delete'} {rank}"
     is_late = row["cause"] == MISTAKE and (row["shown_offset"] or 0) > row["offset"]
@@ -225,7 +243,9 @@ def _name_record(log: TopicLog, version: str | None, offset: int | None) -> str:
 def _list_values(log: TopicLog, row: Row) -> str:
     """Show the first values that differ. An explained difference has named its ordering values already."""
     is_explained = row["cause"] in (MISTAKE, TIE, PENDING)
-    names = [name for name in row["columns"] if not is_explained or name not in log.rule.columns]
+    # A stamp has no text, because it is not compared.
+    names = [name for name in row["columns"] if name in row["our_texts"].asDict()]
+    names = [name for name in names if not is_explained or name not in log.rule.columns]
     names.sort(key=lambda name: name not in row["unmatched"])
     values = [
         f"{name} is {_format_text(row['their_texts'][name])} instead of {_format_text(row['our_texts'][name])}"

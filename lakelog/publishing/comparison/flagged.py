@@ -8,37 +8,17 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING, NamedTuple
 
-from lakelog.errors import NOTHING_WRITTEN, InvalidRequest
 from lakelog.latest.soft_deletes import find_flag
 from lakelog.model.names import TableRef, format_json_key, quote_identifier
-from lakelog.model.soft_deletes import TYPES, Flag
 from lakelog.model.spark_functions import F
 from lakelog.model.text import format_count
 from lakelog.model.topic_log import TopicLog
-from lakelog.publishing.conversion import fold_name, index_fields
+from lakelog.publishing.adoption import match_flag
 from lakelog.storage import tables
 
 if TYPE_CHECKING:
     from pyspark.sql import DataFrame
     from pyspark.sql.types import StructType
-
-
-def match_flag(flag: Flag | None, table: TableRef, schema: StructType) -> Flag | None:
-    """Return a flag with the spelling and the type that it has in a table, or None if the table lacks it.
-
-    Raises:
-        InvalidRequest: The table's column has a type that cannot flag a row.
-    """
-    field = None if flag is None else index_fields(schema).get(fold_name(flag.name))
-    if field is None:
-        return None
-    if field.dataType.typeName() not in TYPES:
-        raise InvalidRequest(
-            f"{table}: {field.name} is {field.dataType.simpleString().upper()}, so it cannot flag deleted rows.",
-            effect=NOTHING_WRITTEN,
-            fix="Name a BOOLEAN column that is true in a deleted row, or a TIMESTAMP that is NULL in a live row.",
-        )
-    return Flag(field.name, field.dataType.typeName())
 
 
 class Split(NamedTuple):

@@ -18,6 +18,7 @@ from lakelog.model.topic_log import TopicLog
 from lakelog.publishing.comparison.gained_columns import Gained
 from lakelog.publishing.comparison.scope import Columns
 from lakelog.publishing.conversion import Conversion
+from lakelog.storage.joins import hint_shuffle
 
 if TYPE_CHECKING:
     from pyspark.sql import Column, DataFrame
@@ -32,12 +33,18 @@ DELETE = "delete"
 CHANGES = (INSERT, UPDATE, DELETE)
 
 
+def join_by_key(left: DataFrame, right: DataFrame, how: str) -> DataFrame:
+    """Join on ``key`` with a shuffle. Any side of a comparison can be as large as the table, even the differences."""
+    return left.join(hint_shuffle(right), "key", how)
+
+
 @dataclass(frozen=True)
 class Pairing:
     """Pairs the rows of a table with those of a topic.
 
     Attributes:
         starts: For each partition, the end of the records that the topic had when the trial started.
+        skips_unchanged: The other job leaves a row alone whose record changes nothing.
     """
 
     log: TopicLog
@@ -46,11 +53,26 @@ class Pairing:
     columns: Columns
     starts: Sequence[int]
     gained: Gained
+    skips_unchanged: bool
 
     def pair(self, table: DataFrame) -> DataFrame:
-        """Return a row for each key of either side. Only a key with a ``difference`` keeps its values.
+        """Return a row for each key of either side. Only one with a ``difference`` or ``renewal`` keeps its values.
 
-        See `Differences` for the columns.
+        - ``difference``: ``missing`` in the topic, ``extra`` in the topic, ``different``, or NULL.
+        - ``change``: the table's ``insert``, ``update`` or ``delete`` since the trial started, or NULL. Only a key with
+          input in the trial has one.
+        - ``copies``: the number of rows that the table has for the key.
+        - ``ours``: the winning record, or NULL. Its ``compared`` has the same fields as ``theirs``.
+        - ``theirs``, ``their_version``: the compared values and the ordering value of the table's row, or NULL.
+        - ``columns``: the columns that differ, if both sides have a row.
+        - ``unmatched``: the columns in which the table's row has a value that no record of the key has.
+        - ``rewritten``: the settled columns and stamps that have changed in a row since the trial started.
+        - ``renewal``: the winner's place, if the topic has renewed stamps that the table has kept, and those stamps.
+        - ``shown``: the newest record whose effect the table shows, or NULL.
+        - ``resent``: if the job skips unchanged rows, the newest record that only raises the row's ordering value.
+        - ``sighting``: the first input record that the table shows, which the job must have read.
+        - ``oldest``, ``records``: the key's first record in the log, and the number of its records.
+        - ``has_their_version``: whether any of them has the row's ordering value.
         """
         theirs = self._clear_explained_gains(self._read_table(table))
         ours = self._add_compared(read_fresh_rows(self.log, self.state)).selectExpr(
@@ -58,7 +80,7 @@ class Pairing:
             "struct(`partition`, `offset`, `timestamp`, version, tombstone, value, compared, stamps,"
             f" {HAS_DERIVED_VERSION} AS is_derived) AS ours",
         )
-        pairs = ours.join(theirs, "key", "full").join(self._search_log(theirs), "key", "left")
+        pairs = join_by_key(join_by_key(ours, theirs, "full"), self._search_log(theirs), "left")
         pairs = pairs.withColumn("columns", F.expr(build_unequal_sql(self.columns.compared, "ours.compared", "theirs")))
         difference = """CASE
             WHEN coalesce(ours.tombstone, true) THEN if(theirs IS NULL, NULL, 'missing')
@@ -72,16 +94,19 @@ class Pairing:
         renewed = build_unequal_sql(self.columns.stamps, "ours.stamps", "their_stamps")
         kept = f"filter(kept_stamps, stamp -> array_contains({renewed}, stamp.name))"
         renewal = f"struct(ours.partition, ours.offset, ours.timestamp, {kept} AS kept_stamps)"
-        details = ("key", "ours", "theirs", "their_version", "shown", "oldest", "has_their_version", "records")
-        return pairs.withColumn("difference", F.expr(difference)).selectExpr(
+        details = "key ours theirs their_version shown resent oldest has_their_version records".split()
+        pairs = pairs.withColumn("difference", F.expr(difference))
+        pairs = pairs.withColumn("renewal", F.expr(f"if(difference IS NULL AND size({kept}) > 0, {renewal}, NULL)"))
+        return pairs.selectExpr(
             "difference",
             "sighting",
             f"{change} AS change",
-            f"if(difference IS NULL AND size({kept}) > 0, {renewal}, NULL) AS renewal",
+            "renewal",
+            "if(start.is_live AND NOT was_deleted AND theirs IS NOT NULL, start.unequal, array()) AS rewritten",
             "coalesce(copies, 0) AS copies",
             "if(difference = 'different', columns, array()) AS columns",
             "if(difference IS NULL OR theirs IS NULL OR unmatched IS NULL, array(), unmatched) AS unmatched",
-            *[f"if(difference IS NULL, NULL, {name}) AS {name}" for name in details],
+            *[f"if(difference IS NULL AND renewal IS NULL, NULL, {name}) AS {name}" for name in details],
         )
 
     def pair_flagged(self, live: DataFrame, flagged: DataFrame) -> DataFrame:
@@ -94,8 +119,8 @@ class Pairing:
         fields = [field for field in self.columns.stated if field.name not in self.log.rule.columns]
         latest = self._add_compared(read_fresh_rows(self.log, self.state))
         ours = latest.select("key", "tombstone", F.when(is_soft(), F.col("compared")).alias("ours"))
-        pairs = ours.join(self._read_table(flagged), "key", "full").filter("tombstone IS NOT FALSE")
-        pairs = pairs.join(self._read_table(live), "key", "left_anti")
+        pairs = join_by_key(ours, self._read_table(flagged), "full").filter("tombstone IS NOT FALSE")
+        pairs = join_by_key(pairs, self._read_table(live), "left_anti")
         pairs = pairs.withColumn("columns", F.expr(build_unequal_sql(fields, "ours", "theirs")))
         difference = """CASE
             WHEN ours IS NULL THEN if(theirs IS NULL, NULL, 'missing')
@@ -115,17 +140,20 @@ class Pairing:
             rows = rows.withColumn("matched", lost)
         else:
             compared = records.select("key", self._select(fields).alias("compared"))
-            found = compared.join(rows.filter("theirs IS NOT NULL").select("key", "theirs"), "key").groupBy("key")
-            matched = found.agg(F.expr(_build_matches_sql(fields, is_matched=True)).alias("matched"))
-            rows = rows.join(matched, "key", "left").withColumn("matched", F.coalesce("matched", lost))
+            found = join_by_key(compared, rows.filter("theirs IS NOT NULL").select("key", "theirs"), "inner")
+            matched = found.groupBy("key").agg(F.expr(_build_matches_sql(fields, is_matched=True)).alias("matched"))
+            rows = join_by_key(rows, matched, "left").withColumn("matched", F.coalesce("matched", lost))
         unmatched = F.coalesce(F.array_except("unmatched", "matched"), "unmatched")
         return rows.withColumn("unmatched", unmatched).drop("matched")
 
     def has_initial_value(self, rows: DataFrame, name: str) -> bool:
         """Return whether an ``unmatched`` value of a column is one that any key had when the trial started."""
-        initial = self._read_records().filter("is_initial AND NOT tombstone")
-        written = rows.filter(F.array_contains("unmatched", name)).select(F.col("theirs")[name].cast("string"))
-        return not written.intersect(initial.select(F.col("compared")[name].cast("string"))).isEmpty()
+        initial = self.read_records().filter("is_initial AND NOT tombstone")
+        written = rows.filter(F.array_contains("unmatched", name)).select(
+            F.col("theirs")[name].cast("string").alias("one")
+        )
+        values = hint_shuffle(initial.select(F.col("compared")[name].cast("string").alias("other")).distinct())
+        return not written.join(values, F.expr("one <=> other"), "left_semi").isEmpty()
 
     def _read_table(self, table: DataFrame) -> DataFrame:
         conversion = self.conversion
@@ -157,10 +185,10 @@ class Pairing:
         if not fields or self.gained.records is None:
             return theirs
         records = self.gained.records.select("key", self._select(fields).alias("compared"))
-        found = records.join(theirs.select("key", "theirs"), "key").groupBy("key")
+        found = join_by_key(records, theirs.select("key", "theirs"), "inner").groupBy("key")
         matched = found.agg(F.expr(_build_matches_sql(fields, is_matched=True)).alias("matched"))
-        written = self._read_records().filter("is_input AND NOT is_initial").selectExpr("key", "true AS is_written")
-        rows = theirs.join(matched, "key", "left").join(written.distinct(), "key", "left")
+        written = self.read_records().filter("is_input AND NOT is_initial").selectExpr("key", "true AS is_written")
+        rows = join_by_key(join_by_key(theirs, matched, "left"), written.distinct(), "left")
         explained = F.coalesce("matched", F.expr(build_names_sql(self.gained.supplied)))
         cleared = F.col("theirs")
         for field in fields:
@@ -187,7 +215,8 @@ class Pairing:
         compared = self._select(columns.compared, nulls=columns.gained)
         return records.withColumns({"compared": compared, "stamps": self._select(columns.stamps)})
 
-    def _read_records(self) -> DataFrame:
+    def read_records(self) -> DataFrame:
+        """Return the log's records with their ``compared`` values and ``stamps``, ``is_input`` and ``is_initial``."""
         records = self._add_compared(plan_pinned_query(self.log, build_records_sql(self.log, self.state.end.version)))
         flags = {
             "is_input": F.expr(f"array_contains(headers.key, '{SWITCH_HEADER}') IS NOT TRUE"),
@@ -205,7 +234,7 @@ class Pairing:
             "has_values": F.expr(f"theirs IS NOT NULL AND value IS NOT NULL AND size({unequal}) = 0"),
             "has_kept": F.expr(f"size({build_unequal_sql(self.columns.kept, 'compared', 'theirs')}) = 0"),
         }
-        records = self._read_records().join(theirs, "key", "left").withColumns(flags)
+        records = join_by_key(self.read_records(), theirs, "left").withColumns(flags)
 
         def prefer_kept(aggregate: str, condition: str, record: str) -> str:
             conditions = [f"{condition} AND has_kept", condition] if self.columns.kept else [condition]
@@ -216,11 +245,17 @@ class Pairing:
         is_shown = "(has_values OR (theirs IS NULL AND tombstone))"
         # A delete often repeats the values of the row before it, which explains them better.
         shown = "struct(NOT tombstone AS is_live, `offset`, `partition`, version)"
-        start = "struct(`offset`, NOT tombstone AS is_live, has_values AS is_shown)"
+        settled = build_unequal_sql(self.columns.settled, "compared", "theirs")
+        changed = f"concat({settled}, {build_unequal_sql(self.columns.stamps, 'stamps', 'their_stamps')})"
+        start = f"struct(`offset`, NOT tombstone AS is_live, has_values AS is_shown, {changed} AS unequal)"
+        only_order = f"size(array_except({unequal}, {build_names_sql(self.log.rule.columns)})) = 0"
+        is_resent = f"{self.skips_unchanged} AND NOT tombstone AND version > their_version AND {only_order}"
         return records.groupBy("key").agg(
             F.expr(f"{prefer_kept('min', is_sighting, sighting)} AS sighting"),
             F.expr(f"{prefer_kept('max', is_shown, shown)} AS shown"),
+            F.expr(f"if(any(has_values AND NOT tombstone), max(if({is_resent}, {shown}, NULL)), NULL) AS resent"),
             F.expr("min(struct(`offset`, `partition`, `timestamp`)) AS oldest"),
+            F.expr("any(tombstone AND NOT is_initial) AS was_deleted"),
             F.expr(f"max(if(is_initial, {start}, NULL)) AS start"),
             F.expr("any(is_input AND NOT is_initial) AS has_input"),
             F.expr("count(*) AS records"),

@@ -13,6 +13,7 @@ from lakelog.model.config import CHANGE_ONLY_COLUMNS, INSERT_ONLY_COLUMNS, KEPT_
 from lakelog.model.records import Types
 from lakelog.model.topic_log import TopicLog
 from lakelog.publishing.conversion import Conversion, fold_name
+from lakelog.publishing.merge_history.judging import TopicRules
 
 if TYPE_CHECKING:
     from pyspark.sql import DataFrame
@@ -37,12 +38,14 @@ class Scope:
             values in the insert-only and change-only columns.
         widen: Returns the scope that the topic would have with more value columns.
         skips_records: The log may lack records that the other job has read, because a load keeps only a key's newest.
+        read_rules: Returns the choices of the topic and its sources. Without sources, no clause is reviewed.
     """
 
     ignored: Mapping[str, str] = field(default_factory=dict)
     read_input: ReadInput = field(default=lambda names: None)
     widen: Callable[[Types], Scope] | None = None
     skips_records: bool = False
+    read_rules: Callable[[TopicLog], TopicRules] | None = None
 
     def list_renewed(self, log: TopicLog) -> list[str]:
         """List the ignored columns that each record sets. A kept one counts only if a source is known to compute it."""

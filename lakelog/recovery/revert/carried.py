@@ -15,7 +15,6 @@ from lakelog.metadata.tail import LogEnd
 from lakelog.model.equality import build_comparable_sql
 from lakelog.model.spark_functions import F
 from lakelog.model.topic_log import TopicLog
-from lakelog.publishing.comparison.applied import list_deliveries
 from lakelog.recovery.revert.target import Target
 from lakelog.storage import frames, history, tables
 
@@ -62,7 +61,7 @@ def _add_deliveries(log: TopicLog, target: Target, records: DataFrame) -> DataFr
     appends = target.appends
     direct = {load.id for load in appends.list_loads() if load.source is None and not load.files}
     ranges = {
-        *list_deliveries(appends),
+        *appends.list_deliveries(),
         *((row.partition, row.first, row.end) for row in appends.rows if row.batch in direct),
     }
     bounds = frames.create_local_frame(log.spark, "home INT, low BIGINT, high BIGINT", sorted(ranges))

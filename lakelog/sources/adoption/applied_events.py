@@ -17,6 +17,7 @@ from lakelog.model.equality import build_comparable_sql
 from lakelog.model.names import quote_identifier
 from lakelog.model.spark_functions import F
 from lakelog.model.topic_log import TopicLog
+from lakelog.publishing.comparison.pairing import join_by_key
 from lakelog.storage import frames
 
 if TYPE_CHECKING:
@@ -122,7 +123,7 @@ def collect_evidence(
         _hash_value(log, volatile).alias("row_digest"),
     )
     compare = _compare_versions if has_versions(log, volatile) else _compare_values
-    return {partition: Evidence(*found) for partition, *found in compare(events.join(rows, "key", "left")).collect()}
+    return {partition: Evidence(*found) for partition, *found in compare(join_by_key(events, rows, "left")).collect()}
 
 
 def _compare_values(pairs: DataFrame) -> DataFrame:

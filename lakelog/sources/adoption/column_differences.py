@@ -10,6 +10,7 @@ from lakelog.model.equality import build_comparable_sql
 from lakelog.model.names import quote_identifier
 from lakelog.model.results.previews import ColumnDifferences
 from lakelog.model.spark_functions import F
+from lakelog.publishing.comparison.pairing import join_by_key
 
 if TYPE_CHECKING:
     from pyspark.sql import DataFrame
@@ -44,7 +45,7 @@ def compare_columns(
     is_upsert = "NOT tombstone AND value IS NOT NULL"
     is_compared = " AND ".join([is_upsert, "row IS NOT NULL", *map(build_equality, versions)])
     valid = records.filter("problem IS NULL AND key IS NOT NULL").select("key", "value", "tombstone")
-    pairs = valid.join(rows.selectExpr("key", "value AS row"), "key", "left")
+    pairs = join_by_key(valid, rows.selectExpr("key", "value AS row"), "left")
     keys = pairs.groupBy("key").agg(
         F.expr(f"some({is_upsert}) AND (some(row IS NOT NULL) OR every({is_upsert})) AS is_live"),
         F.expr("some(row IS NOT NULL) AS is_found"),

@@ -16,6 +16,7 @@ from lakelog.model.config import KEPT_COLUMNS
 from lakelog.model.mapping import RowMapping
 from lakelog.model.results.previews import ColumnDifferences
 from lakelog.model.spark_functions import F
+from lakelog.publishing.comparison.pairing import join_by_key
 from lakelog.sources.adoption import applied_events
 from lakelog.sources.adoption.column_differences import compare_columns
 from lakelog.sources.protocol import Source
@@ -119,7 +120,7 @@ class SourceEvents:
         if has_schema or not lacking:
             return lacking
         keys = frames.union_all(parts).select("key", F.lit(True).alias("has_event")).distinct()
-        live = current.filter("NOT tombstone").join(keys, "key", "left")
+        live = join_by_key(current.filter("NOT tombstone"), keys, "left")
         has_values = [F.col("value")[name].isNotNull() for name in lacking]
         filled = live.agg(*[F.every(has) | F.some(has & F.col("has_event")) for has in has_values]).collect()[0]
         return [name for name, is_filled in zip(lacking, filled, strict=True) if is_filled]

@@ -11,6 +11,7 @@ from collections.abc import Mapping
 from typing import TYPE_CHECKING
 
 from lakelog.errors import Damaged, NotFound
+from lakelog.publishing.comparison.pairing import join_by_key
 from lakelog.sources.adoption import applied_events
 from lakelog.sources.adoption.applied_events import NOWHERE, Evidence
 from lakelog.sources.adoption.events import SourceEvents
@@ -124,5 +125,5 @@ def _require_no_hidden_change(
     last_match = max((found.last_match for found in evidence.values()), default=NOWHERE)
     if replay.has_removals(last_match, position):
         live = current.filter("NOT tombstone")
-        if events is None or not live.join(events, "key", "left_anti").isEmpty():
+        if events is None or not join_by_key(live, events, "left_anti").isEmpty():
             raise UnknownPosition("the source has removed rows, and lacks keys that the table has")

@@ -48,17 +48,13 @@ NOTHING_LOADED = "Nothing was loaded, and the table is unchanged."
 
 
 @own_session.open_scope()
-def take_over(
-    topic: Topic, sources: Sequence[Source], *, as_options: bool = False, is_trial: bool = False
-) -> list[str]:
+def take_over(topic: Topic, sources: Sequence[Source], *, as_options: bool = False) -> list[str]:
     """Move the sources of an adopted topic to the old job's position, unless that is done. Return warnings.
 
     A restore can take a position out of the ledger again, so the sources are checked once in each epoch.
 
     Args:
         as_options: Ask for a position as an option of ``adopt``, and not as a setting of the source.
-        is_trial: A comparison will check the mappings. They are then checked against the applied events only if a
-            stated position has kept the search from doing so.
 
     Raises:
         Refused: A source states no position, and the rows do not tell it (POSITION_UNKNOWN).
@@ -87,7 +83,7 @@ def take_over(
                 steps.keep_columns(lacking or [], required=state.required)
                 if not state.has_positions(epoch) and replay.has_events and not replay.is_started:
                     steps.ignore_volatile_columns(sources)
-                    steps.skip_applied_events(is_trial=is_trial)
+                    steps.skip_applied_events()
             if lacking is not None:
                 unsampled.discard(source.identity)
             notes += steps.notes
@@ -156,7 +152,7 @@ class _Steps:
             replays = {self.source.identity: self.replay}
             store_columns(self.topic, propose_columns(self.topic, sources, ignored, replays))
 
-    def skip_applied_events(self, *, is_trial: bool) -> None:
+    def skip_applied_events(self) -> None:
         """Find the position, learn from the events before it, and record it."""
         try:
             position = self.replay.stated or find_position(self.events, self._read_rows())
@@ -164,11 +160,11 @@ class _Steps:
             raise self._ask_for_position(str(error)) from error.__cause__
         if self.replay.stated is None and position != self.replay.end:
             self._note_uncertain(position)
-        is_checked = not is_trial or self.replay.stated is not None
-        if is_checked and (note := self._check_mapping(position)):
+        # A trial needs this too, because its comparison only tests the input that arrives later.
+        if note := self._check_mapping(position):
             self.notes.append(note)
-            if self.as_options and not is_trial:
-                # The table is about to be claimed, and a script may never show the notes.
+            if self.as_options:
+                # A script may never show the notes.
                 warn(note, subject=self.topic.name)
         if applied_events.has_versions(self.context.log, self.events.volatile):
             if (applied := self._read_applied(position)) is not None:

@@ -15,6 +15,7 @@ from lakelog.model.names import TableRef, quote_identifier
 from lakelog.model.results.databases import ERASED
 from lakelog.model.spark_functions import F
 from lakelog.model.text import format_count
+from lakelog.publishing.comparison.pairing import join_by_key
 from lakelog.publishing.conversion import to_topic_name
 from lakelog.sources.table.commits import EXAMINED_COMMITS, Commit, read_commits
 from lakelog.sources.table.guesses import CONFIRMED, find_origin
@@ -111,7 +112,7 @@ def explain_removed_keys(topic: Topic, source: TableSettings, table: TableRef, d
         return []
     with tables.translate_errors(source.ref), translate_mapping_errors(source.mapping):
         records = read_continued_records(topic, source, commits)
-        count = suspects.join(records.select("key"), "key", "left_anti").count()
+        count = join_by_key(suspects, records.select("key"), "left_anti").count()
     if not count:
         return []
     removed = f"{format_count(count, 'key')} that {source} no longer has"

@@ -12,6 +12,7 @@ from lakelog.errors import LakelogError, NotFound, Refused
 from lakelog.metadata.published_table import is_enabled
 from lakelog.model import history_settings
 from lakelog.model.config import HISTORY_TABLE, TopicConfig
+from lakelog.publishing.adoption import is_on_trial
 from lakelog.sources.table import input_keys
 from lakelog.sources.table.appends import VERSION, list_file_names, read_appends
 from lakelog.sources.table.changes import build_records, drop_erased, select_new_rows
@@ -75,6 +76,7 @@ class VersionReader:
             warned=warned,
             restore=restore,
             keeps_history=_needs_each_version(self.topic.config),
+            is_trial=is_on_trial(self.topic.log, self.topic._context.properties),
         )
         with contextlib.ExitStack() as settings:
             try:

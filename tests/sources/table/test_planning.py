@@ -132,6 +132,12 @@ def test_a_reload_for_a_history_ends_before_the_next_rewrite(version, last):
     assert loaded.plan.versions == [last]
 
 
+@pytest.mark.parametrize(("version", "last"), [(1, 1), (3, 3), (4, 5)])
+def test_a_reload_for_a_trial_ends_wherever_the_old_job_may_have_stopped(version, last):
+    table = Table(A1, has_feed=False).overwrite(A2).append(B1).overwrite(B2).delete(B2).append(C1).overwrite(A1)
+    assert table.load("delete", version=version, reload_without_feed=True, is_trial=True).plan.versions == [last]
+
+
 def test_a_key_with_an_older_row_stays_and_warns():
     loaded = Table(A1, A2).delete(A2).load("delete")
     assert loaded.deleted == []

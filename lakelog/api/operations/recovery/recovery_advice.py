@@ -8,12 +8,12 @@ from dataclasses import replace
 from lakelog.log import ledger
 from lakelog.log.loads import Appends
 from lakelog.log.source_positions import DatabaseRead
+from lakelog.metadata.adoption import SWITCH_LOAD_PREFIX
 from lakelog.model.hints import spell_command
 from lakelog.model.loads import SHORT_ID_LENGTH
 from lakelog.model.results import Restored
 from lakelog.model.text import choose_hint, format_count
 from lakelog.model.topic_log import TopicLog
-from lakelog.publishing.comparison.differences import SWITCH_LOAD_PREFIX
 from lakelog.recovery.restore.plan import UndoPoint
 from lakelog.recovery.restore.removed_inputs import Removal, find_lost_files
 from lakelog.recovery.revert.target import is_named

@@ -29,6 +29,7 @@ class VersionPlanner:
         warned: What the source has warned of so far. See `guesses`.
         restore: The description of the version, if it is a RESTORE.
         keeps_history: Whether the topic also needs the states between its runs.
+        is_trial: Whether it needs every state at which the job that it is compared with may have stopped.
     """
 
     topic: str
@@ -40,6 +41,7 @@ class VersionPlanner:
     warned: Collection[str] = ()
     restore: Restore | None = None
     keeps_history: bool = False
+    is_trial: bool = False
 
     def plan(self) -> Plan:
         """Return the plan.
@@ -149,8 +151,9 @@ class VersionPlanner:
     def _find_reload_end(self, version: int) -> int:
         """Return the newest pending version in which no skipped version after ``version`` is still in effect.
 
-        For a history, stop before the next rewrite, which would hide this one's rows. A removal is no place to stop,
-        because a job that deletes rows and then writes them again has not ended their periods.
+        For a history, stop before the next rewrite, which would hide this one's rows, and for a trial before any
+        version. A removal is no place to stop, because a job that deletes rows and then writes them again has not ended
+        their periods.
         """
         last = version
         has_reverted_rows = False
@@ -159,7 +162,7 @@ class VersionPlanner:
             is_complete = not has_reverted_rows and self.position.commits[last].kind is not Kind.REMOVAL
             if number in self.position.skipped:
                 has_reverted_rows = True
-            elif self.keeps_history and is_complete and number in self.position.rewrites:
+            elif is_complete and (self.is_trial or (self.keeps_history and number in self.position.rewrites)):
                 break
             elif commit.is_overwrite and not commit.get_parameter("predicate"):
                 has_reverted_rows = False

@@ -3,6 +3,8 @@
 That text is not SQL. Spark records its optimized expression, in which ``t.state != 'closed'`` has become
 ``NOT (state#12 = closed)``: a column has a number in place of its table's alias, and a string has no quotes. delta-rs
 and early releases of Delta record SQL. Text that is not understood becomes a single `Test`, and is never an error.
+
+Neither project documents that text. Checked with: Spark 4.1.3 with Delta 4.4.0, and delta-rs 1.8.0.
 """
 
 from __future__ import annotations
@@ -11,6 +13,9 @@ import re
 from collections.abc import Callable, Collection, Iterator, Sequence
 from dataclasses import dataclass, replace
 from typing import NamedTuple
+
+from lakelog.ingest.columns import fold_name
+from lakelog.model.sql_tokens import NAME, STRING, SYMBOL, tokenize
 
 AND = " AND "
 OR = " OR "
@@ -21,10 +26,13 @@ OPERATORS = re.compile(
     r" (IS (?:NOT )?NULL$|(?:<=>|<>|!=|<=|>=|==|=|<|>|IS (?:NOT )?DISTINCT FROM|(?:NOT )?IN)(?= ))", re.IGNORECASE
 )
 NULL_TEST = re.compile(r"is(not)?null(\(.*\))", re.DOTALL)
+EQUAL_NULL = re.compile(r"equal_null(\(.*\))", re.DOTALL)
 QUALIFIED = re.compile(r"""'(?:[^']|'')*'|(?<![\w.])([A-Za-z_]\w*)\.(?:`([^`]+)`|"([^"]+)"|([A-Za-z_]\w*))""")
 NUMBERED = re.compile(r"\w#\d")
-CAST = re.compile(r"cast\(([^()]*) as \w+(?:\([\d,]+\))?\)")
+CAST = re.compile(r"(?i)cast\((\w+\([^()]*\)|[^()]*) as \w+(?:\([\d,]+\)|<[^<>]*>)?\)")
 PLAIN_VALUE = re.compile(r"(?i)-?[\d.]+|true|false|null|'.*'")
+OPERATOR_PARTS = ("<=", ">=", "=>", "<>", "!=", "==")
+KEYWORDS = frozenset("AND OR NOT IN IS NULL TRUE FALSE DISTINCT FROM BETWEEN CASE END".split())
 
 
 class Reference(NamedTuple):
@@ -103,15 +111,55 @@ def list_terms(condition: Condition | None) -> Sequence[Condition]:
     return condition.parts if isinstance(condition, Junction) and condition.word == AND else [condition]
 
 
+def list_tests(*conditions: Condition | None) -> list[Test]:
+    """List the tests of conditions, at any depth."""
+    return [test for condition in conditions if condition is not None for test in condition.list_tests()]
+
+
 def list_references(*conditions: Condition | None) -> list[Reference]:
     """List the columns that conditions read."""
-    tests = [test for condition in conditions if condition is not None for test in condition.list_tests()]
-    return list(dict.fromkeys(reference for test in tests for reference in test.references))
+    return list(dict.fromkeys(reference for test in list_tests(*conditions) for reference in test.references))
+
+
+def list_names(*conditions: Condition | None) -> set[str]:
+    """Return the folded names of those columns."""
+    return {fold_name(reference.name) for reference in list_references(*conditions)}
+
+
+def negate(condition: Condition) -> Condition:
+    """Return the opposite of a condition, with the NOT moved down to its tests."""
+    if isinstance(condition, Junction):
+        return Junction(OR if condition.word == AND else AND, tuple(map(negate, condition.parts)))
+    if condition.operator:
+        return replace(condition, operator=OPPOSITES[condition.operator])
+    plain = condition.left.removeprefix("NOT ")
+    return replace(condition, left=f"NOT {plain}" if plain == condition.left else plain)
 
 
 def parse_condition(text: str, columns: Collection[str]) -> Condition:
     """Parse a recorded condition. ``columns`` are the table's, whose names may contain spaces."""
-    return _Parser(columns, is_sql=not NUMBERED.search(text)).parse(text, is_negated=False)
+    return _Parser(columns, is_sql=not NUMBERED.search(text)).parse(text)
+
+
+def parse_option(sql: str) -> Condition:
+    """Parse a user's condition on the source's row, such as ``delete_when``."""
+    tokens = tokenize(sql)
+    text = ""
+    for previous, token, following in zip([None, *tokens], tokens, [*tokens[1:], None], strict=False):
+        word = token.text
+        if token.kind == STRING:
+            word = f"'{word[1:-1]}'"
+        elif token.word in KEYWORDS:
+            word = token.word
+        elif token.kind == NAME and following is not None and following.text == "(":
+            word = word.lower()
+        elif token.kind == NAME:
+            word = ".".join([f"s.`{token.path[0]}`", *token.path[1:]])
+        # The parser expects the spaces that Spark writes: around an operator, and none inside parentheses.
+        is_operator = previous is not None and previous.kind == SYMBOL and previous.text + word in OPERATOR_PARTS
+        is_attached = is_operator or word in (")", ",") or text.endswith(("(", "-")) or not text
+        text += word if is_attached else f" {word}"
+    return _Parser((), is_sql=True).parse(text)
 
 
 class _Parser:
@@ -120,25 +168,18 @@ class _Parser:
         names = [*map(re.escape, sorted(columns, key=len, reverse=True)), r"\w+"]
         self._column = QUALIFIED if is_sql else re.compile(rf"(?i)(?<!\w)({'|'.join(names)})#(\d+)(L?)")
 
-    def parse(self, text: str, *, is_negated: bool) -> Condition:
+    def parse(self, text: str) -> Condition:
         """Parse a condition, and move each NOT down to its tests."""
         text = self._unwrap(text)
-        for word, opposite in ((OR, AND), (AND, OR)):
+        for word in (OR, AND):
             if len(pieces := self._split(text, word)) > 1:
-                joined = opposite if is_negated else word
                 parts: list[Condition] = []
-                for piece in pieces:
-                    part = self.parse(piece, is_negated=is_negated)
-                    parts += part.parts if isinstance(part, Junction) and part.word == joined else [part]
-                return Junction(joined, tuple(parts))
+                for part in map(self.parse, pieces):
+                    parts += part.parts if isinstance(part, Junction) and part.word == word else [part]
+                return Junction(word, tuple(parts))
         if text.upper().startswith("NOT "):
-            return self.parse(text[len("NOT ") :], is_negated=not is_negated)
-        test = self._parse_test(text)
-        if not is_negated:
-            return test
-        if test.operator:
-            return replace(test, operator=OPPOSITES[test.operator])
-        return replace(test, left=f"NOT {test.left}")
+            return negate(self.parse(text[len("NOT ") :]))
+        return self._parse_test(text)
 
     def _parse_test(self, text: str) -> Test:
         left = text
@@ -148,6 +189,9 @@ class _Parser:
         if (null_test := NULL_TEST.fullmatch(text)) and self._unwrap(null_test[2]) != null_test[2]:
             left = null_test[2][1:-1]
             operator = "IS NOT NULL" if null_test[1] else "IS NULL"
+        elif (call := EQUAL_NULL.fullmatch(text)) and len(operands := self._split(self._unwrap(call[1]), ", ")) == 2:
+            left, right = operands
+            operator = "<=>"
         # A comparison with the empty string ends in its operator.
         elif found := next((item for item in OPERATORS.finditer(text) if item.start() in outer), None):
             left = text[: found.start()]
@@ -174,7 +218,7 @@ class _Parser:
         return text
 
     def _split(self, text: str, word: str) -> list[str]:
-        """Split at an AND or OR between two conditions. One with no column on a side is a part of a constant."""
+        """Split at an AND, OR or comma between two operands. One with no column on a side is a part of a constant."""
         pieces = []
         start = 0
         for place in self._list_outer_places(text):

@@ -9,7 +9,7 @@ from dataclasses import dataclass
 from typing import Any, NamedTuple
 
 from lakelog.ingest.columns import fold_name
-from lakelog.sources.merge_history.conditions import (
+from lakelog.publishing.merge_history.conditions import (
     Condition,
     Reference,
     format_operand,
@@ -159,8 +159,8 @@ def _infer_from_numbers(
 def select_current(statements: Sequence[Statement]) -> list[Statement]:
     """Select the last run of each statement that the job still runs, oldest first. The input starts at the newest.
 
-    A job may run several MERGEs for each batch. One that has run only once between the job's runs is taken for a manual
-    correction, and one that stopped before the job's current statement started for an earlier release of the job.
+    A job may run several MERGEs for each batch. One that has run only once between the job's runs is not a part of
+    it, and one that stopped before the job's current statement started is from an earlier release of the job.
     """
     shapes = [statement.shape for statement in statements]
     counts = Counter(shapes)
