@@ -1,4 +1,4 @@
-"""The rules of docs/reference/delta-sources.md, in the order of that page, and without Spark."""
+"""The rules for the commits of a Delta source (docs/guides/delta-source.md), without Spark."""
 
 import pytest
 
