@@ -82,7 +82,9 @@ class Table:
     def load(self, removed_rows, *, version=None, origin=guesses.CONFIRMED, properties=(), position=(), **options):
         """Plan a version, by default the newest, for a topic that has loaded all before it. Then follow the plan."""
         version = max(self.commits) if version is None else version
-        planning = {name: options.pop(name) for name in ("warned", "restore", "keeps_history", "is_trial") if name in options}
+        planning = {
+            name: options.pop(name) for name in ("warned", "restore", "keeps_history", "is_trial") if name in options
+        }
         source = TableSource("/raw", removed_rows=removed_rows, **options)
         pending = {number: commit for number, commit in self.commits.items() if number >= version}
         rewrites = {number: f"version {number}" for number, commit in pending.items() if commit.kind is not Kind.APPEND}
