@@ -1,6 +1,11 @@
 """The file layout of the latest table: small files in key order, so that any engine can skip most of them.
 
 The layout affects only cost. No reader or writer relies on it for correctness.
+
+A first merge, a rebuild and every merge into a tiny table write sorted files that do not overlap. Any other merge
+removes the replaced rows, by copying their files in order or with deletion vectors, and adds the changes as a sorted
+file that overlaps others. A MERGE writes unsorted files. An import, a restore that copies rows, an erasure with
+deletion vectors and a merge on serverless compute can combine files. The next sort separates them again.
 """
 
 from __future__ import annotations

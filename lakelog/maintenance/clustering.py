@@ -1,4 +1,7 @@
-"""Restore the file layout of the latest and the published table: sort files that overlap or have the wrong size."""
+"""Restore the file layout of the latest and the published table: sort files that overlap or have the wrong size.
+
+A bucket is also sorted if over `MAX_DELETED_FRACTION` of its rows are deleted. `rewrites` decides when to look.
+"""
 
 from __future__ import annotations
 

@@ -1,4 +1,8 @@
-"""Choose the rows to publish from the history of the latest table, which saves comparing both tables."""
+"""Choose the rows to publish from the history of the latest table, which saves comparing both tables.
+
+A MERGE rewrites every file with a matching key, even if no value differs. Unless the merge counts show a new key or a
+newer version, a publish therefore first looks for one differing row, so that a repeated delivery writes no file.
+"""
 
 from __future__ import annotations
 

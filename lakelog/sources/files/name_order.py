@@ -2,6 +2,10 @@
 
 Names that differ only in a date and in numbers form a *series*, such as ``orders_01-31-2026.csv`` or ``day9.csv``. A
 date is read in the way that fits its whole series, so ``01-31-2026`` also tells what ``02-01-2026`` means.
+
+Where the names leave doubt, the modification times must agree. The month of ``02.01.2026`` counts as first only then,
+and so does the order of names that differ in a weekday or a version word. A name without a date or number, such as
+``initial.csv``, comes first if it is over an hour older than all others.
 """
 
 from __future__ import annotations

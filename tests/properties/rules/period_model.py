@@ -1,4 +1,4 @@
-"""The periods of one key, by the rules in docs/reference/history.md. It shares no code with lakelog.
+"""The periods of one key, by the rules in docs/guides/history.md. It shares no code with lakelog.
 
 Records are those of `tests.oracle`, and all times are in milliseconds.
 """
