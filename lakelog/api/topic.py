@@ -1645,8 +1645,8 @@ class Topic(Discoverable):
         """Count the keys whose latest record would differ under other ordering settings. The topic is not changed.
 
         Args:
-            config: The settings to evaluate, such as ``{"compaction.strategy": "timestamp"}``.
-            settings: The same, as a keyword.
+            settings: The settings to evaluate, such as ``{"compaction.strategy": "timestamp"}``.
+            config: An older name of ``settings``.
 
         Returns:
             The numbers of keys that would be ``changed``, ``deleted`` or ``live_again``, with examples.
