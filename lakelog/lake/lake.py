@@ -109,8 +109,9 @@ class Lake(BaseLake):
             settings: Topic settings, such as ``{"quality.suites": "./expectations"}``. A repeated call applies them
                 too, and keeps those that it leaves out. In a catalog, ``{"publish.table": False}`` leaves out the
                 published table, and readers query the topic's view.
-            soft_delete: Keep deleted rows in the published table, and flag them in this BOOLEAN column. With a type,
-                as in ``"deleted_at TIMESTAMP"``, the column has the time of the delete.
+            soft_delete: Keep deleted rows in the published table, and flag them in this column. If ``delete_when``
+                reads the column, it is a TIMESTAMP where the source has times. Otherwise it is a BOOLEAN. To choose,
+                add the type: ``"deleted_at TIMESTAMP"`` has the time of the delete.
             deletion_vectors: Write only the changed rows of the latest and the published table. Not every Delta
                 reader supports this.
             history: Keep every change, and publish each key's periods as a table of type 2. It stands for the
