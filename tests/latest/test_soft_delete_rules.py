@@ -3,6 +3,7 @@
 import datetime
 import json
 import random
+from dataclasses import replace
 from typing import NamedTuple
 
 import pyarrow
@@ -21,6 +22,7 @@ from lakelog.model.records import Types
 from lakelog.model.soft_deletes import SETTING, SOURCE, STORED, VALUES
 from lakelog.model.topic_log import TopicLog
 from lakelog.storage import frames
+from tests.ingest.debezium.streams import postgresql, write_lines
 
 KEYS = 400
 ORDER = ("major", "minor")
@@ -241,3 +243,41 @@ def test_what_the_flagged_rows_of_a_dump_change(spark, tmp_path):
     }
     assert {outcome for outcome, _, _ in outcomes.values()} == {"inserted", "updated", "deleted"}
     assert difference.counts["deleted"] == sum(outcome == "deleted" for outcome, _, _ in outcomes.values())
+
+
+def find_whole_rows(spark, source, value, options, **settings):
+    """Return the keys whose flagged record sets the values of its row."""
+    log = describe_topic(spark, (), SOURCE, **settings)
+    log = replace(log, types=Types(log.types.key, frames.parse_type(spark, value, what="value")))
+    mapping = RowMapping.of(delete_when="deleted_at IS NOT NULL")
+    _, request = parse_input(log, open_input(spark, str(source), options, log.types), mapping, "ignore")
+    rows = request.rows.select("key.id", "problem", derived.read_flagged()).collect()
+    assert [(problem, header is None) for _, problem, header in rows] == [(None, False)] * 2
+    return sorted(key for key, _, header in rows if header["keeps"] is not None)
+
+
+@pytest.mark.parametrize(
+    ("value", "expected"),
+    [
+        ("name STRING, _synced INT, batch INT, dt STRING", [1]),
+        ("name STRING, other INT", [1, 2]),
+        ("_synced INT", [1, 2]),
+        ("dt STRING", [1, 2]),
+    ],
+)
+def test_facts_about_a_delivery_are_no_values(spark, tmp_path, value, expected):
+    (tmp_path / "dt=1").mkdir()
+    lines = ["id,name,other,_synced,batch,deleted_at", "1,a,7,7,7,2024-01-04", "2,,7,7,7,2024-01-04"]
+    (tmp_path / "dt=1" / "rows.csv").write_text("\n".join(lines))
+    settings = {"change.only.columns": "batch"}
+    assert find_whole_rows(spark, tmp_path, value, FileOptions(form="csv"), **settings) == expected
+
+
+def test_the_placeholders_of_a_delete_event_are_no_values(spark, tmp_path):
+    rows = {"u": {"id": 1, "seats": 4}, "d": {"id": 2, "seats": 0}}
+    messages = [
+        {"key": {"id": row["id"]}, "value": postgresql(op, row | {"deleted_at": "2024-01-04"}, row["id"])}
+        for op, row in rows.items()
+    ]
+    options = FileOptions(decode={"key": "debezium", "value": "debezium"})
+    assert find_whole_rows(spark, write_lines(tmp_path, *messages), "seats INT, deleted_at STRING", options) == [1]

@@ -11,16 +11,16 @@ from dataclasses import replace
 from typing import TYPE_CHECKING, NamedTuple
 
 from lakelog.ingest.columns import build_names_sql, fold_name, list_names
-from lakelog.ingest.inputs.tabular import CORRUPT, EXTRA, TabularInput, flatten_type, get_column
+from lakelog.ingest.inputs.tabular import CORRUPT, EXTRA, INTERNAL, SRC, TabularInput, flatten_type, get_column
 from lakelog.ingest.request import Request
 from lakelog.ingest.values.conversion import convert_timestamp
 from lakelog.ingest.values.texts import describe_mismatch, parse_text
 from lakelog.model import derived, soft_deletes
 from lakelog.model.column_settings import TIME_TYPES, select_columns
-from lakelog.model.config import INSERT_ONLY_COLUMNS, KEPT_COLUMNS
+from lakelog.model.config import CHANGE_ONLY_COLUMNS, INSERT_ONLY_COLUMNS, KEPT_COLUMNS
 from lakelog.model.hints import configure_hint
 from lakelog.model.mapping import RowMapping, find_references, parse_output_name
-from lakelog.model.names import quote_identifier
+from lakelog.model.names import quote_identifier, quote_literal
 from lakelog.model.records import FLAT_FIELDS, UNUSED_FIELD, Types
 from lakelog.model.soft_deletes import Flag
 from lakelog.model.spark_functions import F
@@ -28,9 +28,12 @@ from lakelog.model.topic_log import TopicLog
 
 if TYPE_CHECKING:
     from pyspark.sql import Column
+    from pyspark.sql.types import DataType
 
 # A column of the request: NULL, or for a flagged record its time in ``micros`` and whether it ``has_values``.
 FLAGGED = "flagged"
+# A column of the mapping: whatever values the row has are meant for the table.
+MAY_HAVE_VALUES = f"{INTERNAL}may_have_values"
 # The warning column for a flagged record whose values the topic ignores.
 IGNORED_VALUES = "warning_flagged"
 
@@ -40,11 +43,13 @@ class OwnFlag(NamedTuple):
 
     Attributes:
         ordering: The topic's ordering columns, which even a delete without values has.
+        change_only: Its change-only columns, which describe a change and not the row.
         is_followed: The topic publishes the values and times of flagged records. Otherwise it only warns.
     """
 
     flag: Flag
     ordering: Collection[str]
+    change_only: Collection[str]
     is_followed: bool
 
 
@@ -56,17 +61,18 @@ def find_own_flag(log: TopicLog, mapping: RowMapping) -> OwnFlag | None:
     choice = log.config.text(soft_deletes.VALUES)
     if choice == soft_deletes.STORED:
         return None
-    return OwnFlag(flag, log.rule.columns, is_followed=choice == soft_deletes.SOURCE)
+    change_only = select_columns(log, CHANGE_ONLY_COLUMNS)
+    return OwnFlag(flag, log.rule.columns, change_only, is_followed=choice == soft_deletes.SOURCE)
 
 
 def mark_rows(
-    table: TabularInput, mapping: RowMapping, types: Types, own: OwnFlag, *, is_deleted: Column, is_wanted: Column
+    table: TabularInput, mapping: RowMapping, types: Types, own: OwnFlag, *, is_deleted: Column
 ) -> TabularInput:
     """Add `FLAGGED` to the rows that are deletes, and whose flag is set. A time that cannot be read is a problem.
 
     Args:
+        table: Rows with `MAY_HAVE_VALUES`.
         is_deleted: The row is valid, and matches ``delete_when``.
-        is_wanted: It matches ``where``. Any other delete passes that filter only to remove a stored row.
     """
     name = next((name for name in table.columns if name.lower() == own.flag.name.lower()), None)
     if name is None:
@@ -81,7 +87,7 @@ def mark_rows(
         problem = describe_mismatch(F.lit(name), text, "timestamp", table.origin.formats)
         is_unreadable = is_flagged & truth.isNull() & micros.isNull()
         columns[CORRUPT] = F.coalesce(get_column(table.rows, CORRUPT, "string"), F.when(is_unreadable, problem))
-    has_values = F.coalesce(is_wanted & _has_values(table, mapping, types, own), F.lit(False))
+    has_values = F.coalesce(F.col(MAY_HAVE_VALUES) & _has_values(table, mapping, types, own), F.lit(False))
     columns[EXTRA + FLAGGED] = F.when(is_flagged, F.struct(micros.alias("micros"), has_values.alias("has_values")))
     return table.with_rows(table.rows.withColumns(columns))
 
@@ -99,27 +105,40 @@ def _read_micros(table: TabularInput, name: str, text: Column) -> Column:
 
 
 def _has_values(table: TabularInput, mapping: RowMapping, types: Types, own: OwnFlag) -> Column:
-    """Test whether a row has more than its key, its version and the marks of a delete.
+    """Test whether a row has more than its key, its version, the marks of a delete and facts about its delivery.
 
     This looks at the input, so that a constant in ``select`` does not count.
     """
     keys = flatten_type("key", types.key)
-    others = {name.lower() for name in (*keys, *own.ordering, *FLAT_FIELDS)}
-    values = {name: None for name in list_names("value", types.value) if name.lower() not in others}
+    others = {name.lower() for name in (*keys, *own.ordering, *FLAT_FIELDS, UNUSED_FIELD, own.flag.name)}
+    values = [name for name in list_names("value", types.value) if name.lower() not in others]
+    # Tools add columns such as _airbyte_extracted_at to every record, also to a delete that has only its key.
+    metadata = [name for name in values if name.startswith("_") or name in own.change_only]
+    if metadata != values:
+        others |= {name.lower() for name in metadata}
+        values = [name for name in values if name not in metadata]
     computed = [item for item in mapping.computed if parse_output_name(item).lower() not in others]
-    read = {*mapping.trace_columns(values), *(path[0] for path in find_references(*computed))}
+    read = {*mapping.trace_columns(dict.fromkeys(values)), *(path[0] for path in find_references(*computed))}
     marks = {*mapping.trace_columns(dict.fromkeys([*keys, *own.ordering])), *FLAT_FIELDS}
     marks |= {path[0] for path in find_references(mapping.delete_when)}
     wanted = set(map(fold_name, read)) - set(map(fold_name, marks))
     tests = [
-        f"{quote_identifier(name)} != ''" if kind.typeName() == "string" else f"{quote_identifier(name)} IS NOT NULL"
+        f"{quote_identifier(name)} {_build_is_set_sql(kind)} AND NOT {_build_is_folder_sql(name)}"
         for name, kind in table.columns.items()
         if fold_name(name) in wanted
     ]
-    if tests:
-        return F.expr(f"array_contains(array({', '.join(tests)}), true)")
     # The row of a topic without other columns is complete with its key.
-    return F.lit(not values.keys() - {UNUSED_FIELD, own.flag.name})
+    is_complete = f"array_min(array({', '.join(['true', *map(_build_is_folder_sql, values)])}))"
+    return F.expr(f"array_contains(array({', '.join([*tests, is_complete])}), true)")
+
+
+def _build_is_set_sql(data_type: DataType) -> str:
+    return "!= ''" if data_type.typeName() == "string" else "IS NOT NULL"
+
+
+def _build_is_folder_sql(name: str) -> str:
+    """Build the condition that a row has a column from a folder of its file, such as ``dt=2026-05-06``."""
+    return f"(contains(lower({SRC}), {quote_literal(f'/{name.lower()}=')}) IS TRUE)"
 
 
 def mark_records(log: TopicLog, request: Request, mapping: RowMapping, own: OwnFlag) -> Request:

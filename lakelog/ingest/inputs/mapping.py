@@ -190,11 +190,11 @@ def _apply_conditions(
         auxiliary |= _find_columns(table, DMS_OPERATION)
     if mapping.delete_when:
         matches = _build_condition(table, "delete_when", mapping.delete_when)
+        if own_flag is not None:
+            table = _mark_whole_rows(table, mapping, _is_valid(table) & matches, has_placeholders=bool(placeholders))
         table = _mark_doubtful_deletes(_mark_deletes(table, matches), mapping.delete_when, matches)
         if own_flag is not None:
-            is_wanted = _build_condition(table, "where", mapping.where) if mapping.where else F.lit(True)
-            is_deleted = _is_valid(table) & matches
-            table = flagged.mark_rows(table, mapping, types, own_flag, is_deleted=is_deleted, is_wanted=is_wanted)
+            table = flagged.mark_rows(table, mapping, types, own_flag, is_deleted=_is_valid(table) & matches)
     if ABSENT in table.rows.columns and (table.origin.partial or UNAVAILABLE in table.origin.events):
         table = _reject_absent_operands(table, mapping)
     if mapping.where and not is_filtered:
@@ -387,6 +387,18 @@ def _is_valid(table: TabularInput) -> Column:
 def _mark_deletes(table: TabularInput, condition: Column) -> TabularInput:
     flag = get_column(table.rows, "_tombstone", "boolean") | (_is_valid(table) & condition)
     return table.with_rows(table.rows.withColumn("_tombstone", flag))
+
+
+def _mark_whole_rows(
+    table: TabularInput, mapping: RowMapping, is_deleted: Column, *, has_placeholders: bool
+) -> TabularInput:
+    """Add `flagged.MAY_HAVE_VALUES`, while only the source's own delete events are tombstones.
+
+    Such an event may have placeholders. And a delete outside ``where`` passes that filter only to remove a stored row.
+    """
+    is_wanted = _build_condition(table, "where", mapping.where) if mapping.where else F.lit(True)
+    is_made_up = F.lit(has_placeholders) & get_column(table.rows, "_tombstone", "boolean").eqNullSafe(True)
+    return table.with_rows(table.rows.withColumn(flagged.MAY_HAVE_VALUES, is_deleted & is_wanted & ~is_made_up))
 
 
 def _mark_doubtful_deletes(table: TabularInput, condition: str, matches: Column) -> TabularInput:
