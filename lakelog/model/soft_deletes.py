@@ -21,6 +21,8 @@ STORED = "stored"
 BOOLEAN = "boolean"
 # Spark's names of the types that the column can have. With the last two, it holds the time of the delete.
 TYPES = (BOOLEAN, "timestamp", "timestamp_ntz")
+# A source's time as seconds, milliseconds, microseconds or nanoseconds since 1970, for any time from 2001 on.
+EPOCH = r"^[1-9]\d{9}(\d{3}){0,3}$"
 
 
 class Flag(NamedTuple):

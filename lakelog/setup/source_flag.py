@@ -2,12 +2,13 @@
 
 from __future__ import annotations
 
+import re
 from collections.abc import Mapping
 from typing import TYPE_CHECKING, Any
 
 from lakelog.model import proposals
 from lakelog.model.config import UNPUBLISHED_COLUMNS, format_setting
-from lakelog.model.soft_deletes import BOOLEAN, SETTING, Flag
+from lakelog.model.soft_deletes import BOOLEAN, EPOCH, SETTING, Flag
 from lakelog.sources.sample import Sample
 
 if TYPE_CHECKING:
@@ -33,7 +34,7 @@ def find_column(flag: Flag, schema: StructType) -> StructField | None:
 
 
 def infer_type(flag: Flag, column: StructField | None, sample: Sample | None) -> Flag:
-    """Make the flag a time if the source's column is one. Before the first delete, only its name may show that.
+    """Make the flag a time if the source's column is one. For numbers, or before the first delete, its name decides.
 
     Args:
         sample: The source's rows, or None if it has change messages.
@@ -42,9 +43,12 @@ def infer_type(flag: Flag, column: StructField | None, sample: Sample | None) ->
     is_stated = column is not None and (sample is None or column.name in (*sample.stated, *sample.declared))
     if type_name == "timestamp_ntz" and is_stated:
         return flag._replace(type_name=type_name)
-    has_values = column is not None and sample is not None and any(row.get(column.name) for row in sample.rows)
-    is_unknown = type_name in ("void", "string") and not has_values
-    is_time = type_name in ("date", "timestamp", "timestamp_ntz") or (is_unknown and proposals.is_time_name(flag.name))
+    cells = [] if column is None or sample is None else [row.get(column.name) for row in sample.rows]
+    is_unknown = type_name in ("void", "string") and not any(cells)
+    texts = {str(cell) for cell in cells if cell} - {"0"}
+    has_epochs = bool(texts) and all(re.match(EPOCH, text) for text in texts)
+    is_named_time = (is_unknown or has_epochs) and proposals.is_time_name(flag.name)
+    is_time = type_name in ("date", "timestamp", "timestamp_ntz") or is_named_time
     return flag._replace(type_name="timestamp" if is_time else BOOLEAN)
 
 

@@ -93,14 +93,14 @@ def mark_rows(
 
 
 def _read_micros(table: TabularInput, name: str, text: Column) -> Column:
-    """Read a column as microseconds since 1970. The size of a number tells its unit, for any time from 2001 on."""
+    """Read a column as microseconds since 1970. The size of a number tells its unit."""
     data_type = table.columns[name]
     if data_type.typeName() in TIME_TYPES:
         return F.unix_micros(convert_timestamp(F.col(quote_identifier(name)), data_type, name, text=False)[0])
     formats = table.origin.formats
     parsed = F.unix_micros(parse_text(text, "timestamp", formats))
     day = F.unix_date(parse_text(text, "date", formats)).cast("bigint") * 86_400_000_000
-    digits = F.when(text.rlike(r"^[1-9]\d{9}(\d{3}){0,3}$"), F.rpad(text, 16, "0"))
+    digits = F.when(text.rlike(soft_deletes.EPOCH), F.rpad(text, 16, "0"))
     return F.coalesce(parsed, day, digits.cast("bigint"))
 
 
