@@ -22,10 +22,16 @@ if TYPE_CHECKING:
     from lakelog.model.topic_log import TopicLog
 
 
-def select_stored(log: TopicLog) -> Column:
-    """Select ``flagged_at`` from a key's latest record: the time of its soft delete, or NULL if it is none."""
-    micros = F.when(soft_deletes.is_soft(), F.expr(soft_deletes.MICROS))
-    return (micros if soft_deletes.follows_source(log) else F.lit(None).cast("bigint")).alias("flagged_at")
+def select_stored(log: TopicLog) -> list[Column]:
+    """Select what a key's latest record says about its soft delete.
+
+    ``flagged_at`` is its time, or NULL if the record is none. ``was_flagged`` means that a source has flagged it.
+    """
+    is_soft = soft_deletes.is_soft() if soft_deletes.follows_source(log) else F.lit(False)
+    return [
+        F.when(is_soft, F.expr(soft_deletes.MICROS)).alias("flagged_at"),
+        (is_soft & derived.read_header(derived.FLAGGED).isNotNull()).alias("was_flagged"),
+    ]
 
 
 def changes_flagged_row(log: TopicLog) -> Column:

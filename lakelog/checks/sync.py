@@ -34,6 +34,9 @@ OUTCOMES = ("inserted", "updated", "deleted", "unchanged", "late", "erased")
 CONFIRMED = "confirmed"
 # The outcome of a flagged row that changes nothing, and is only counted for the warning `IGNORED_VALUES`.
 IGNORED = "ignored"
+# The outcome of a flagged row that a whole dump no longer has. Its tombstone changes no row and is not counted. Without
+# it, a revert of the load that flagged the row would take the dump to agree with that load, and keep its values.
+PURGED = "purged"
 
 
 @dataclass(frozen=True)
@@ -42,7 +45,7 @@ class Difference:
 
     Attributes:
         request: The new, changed and `CONFIRMED` rows, and a tombstone for each live key that the dump lacks.
-            For a whole dump, also its late rows.
+            For a whole dump, also its late and `PURGED` rows.
         counts: The number of keys with each of the `OUTCOMES`. A flagged row whose key is not live counts as inserted
             or updated, if it changes the published table.
         live: The number of live rows before the dump.
@@ -81,7 +84,7 @@ def compare_dump(
 
     Cost: the dump and the current rows are each read, shuffled and sorted once. Only the differences are cached.
     """
-    rows = _classify_rows(log, dump, current, now, dump_time).filter("outcome IS NOT NULL")
+    rows = _classify_rows(log, dump, current, now, dump_time, is_whole=is_whole).filter("outcome IS NOT NULL")
     if is_erased is not None:
         outcome = F.col("outcome")
         rows = rows.withColumn("outcome", F.when((outcome == "inserted") & is_erased, "erased").otherwise(outcome))
@@ -139,7 +142,7 @@ def _add_dump_time(log: TopicLog, changes: DataFrame, dump_time: datetime.dateti
 
 
 def _classify_rows(
-    log: TopicLog, dump: Request, current: DataFrame, now: int, dump_time: datetime.datetime | None
+    log: TopicLog, dump: Request, current: DataFrame, now: int, dump_time: datetime.datetime | None, *, is_whole: bool
 ) -> DataFrame:
     """Join the dump with the current rows, and add each key's ``outcome``, which is NULL if nothing changes."""
     from pyspark.sql import Window
@@ -162,7 +165,7 @@ def _classify_rows(
         (~F.col("tombstone")).alias("was_live"),
         derived.read_header(derived.VERSION).eqNullSafe(derived.CLOCK).alias("old_clock"),
         F.expr(build_starts_too_late_sql(log, dump_time)).alias("starts_too_late"),
-        dump_deletes.select_stored(log),
+        *dump_deletes.select_stored(log),
     )
     rows = new.withColumn("invalid", F.col("invalid") | repeated).join(old, ["partition", "key"], "full_outer")
 
@@ -174,13 +177,15 @@ def _classify_rows(
     is_newer = own.isNotNull() & F.coalesce(own > old_version, F.lit(True)) if own is not None else F.lit(False)
     rows = rows.withColumn("reflags", ~was_live & dump_deletes.changes_flagged_row(log))
     differs = (is_live != was_live) | (is_live & (~same | is_newer | F.col("starts_too_late"))) | F.col("reflags")
-    rows = rows.filter(F.col("invalid") | differs | get_column(rows, IGNORED_VALUES, "string").isNotNull())
+    is_purged = F.lit(is_whole) & F.col("was_flagged") & F.col("tombstone").isNull()
+    rows = rows.filter(F.col("invalid") | differs | is_purged | get_column(rows, IGNORED_VALUES, "string").isNotNull())
     rows = rows.withColumns({CONFIRMED: is_live & was_live & same, "deleted_at": dump_deletes.select_time(log)})
     rows = rows.withColumns(_assign_versions(log, is_live, now))
     loses = old_version.isNotNull() & ~F.coalesce(log.rule.version() >= old_version, F.lit(False))
     outcome = (
         F.when(F.col("invalid"), "invalid")
         .when(F.col("reflags"), F.when(F.col("flagged_at").isNull(), "inserted").otherwise("updated"))
+        .when(is_purged, PURGED)
         .when(~is_live & ~was_live, IGNORED)
         .when(loses, "late")
         .when(~is_live, "deleted")
@@ -194,7 +199,7 @@ def _classify_rows(
     if log.rule.uses_create_time(log.config):
         added["repeats_version"] = log.rule.version() == old_version
     return rows.withColumns(added).drop(
-        "old", "old_version", "old_clock", "starts_too_late", "flagged_at", "reflags", CONFIRMED
+        "old", "old_version", "old_clock", "starts_too_late", "flagged_at", "was_flagged", "reflags", CONFIRMED
     )
 
 

@@ -245,12 +245,26 @@ def test_what_the_flagged_rows_of_a_dump_change(spark, tmp_path):
     assert difference.counts["deleted"] == sum(outcome == "deleted" for outcome, _, _ in outcomes.values())
 
 
-def find_whole_rows(spark, source, value, options, **settings):
+@pytest.mark.parametrize(("is_whole", "expected"), [(True, [(2, 3, None)]), (False, [])])
+def test_a_whole_dump_notes_the_flagged_rows_that_it_lacks(spark, is_whole, expected):
+    log = describe_topic(spark, ORDER[:1], SOURCE)
+    value = {"a": 1, "b": 1, "major": 3, "minor": None}
+    flagged = Record(1, 0, 0, value, tombstone=True, flagged={"keeps": []}, marked=START_MICROS)
+    stored = [flagged, flagged._replace(key=2), flagged._replace(key=3, flagged=None)]
+    rows = spark.sql("SELECT 1 AS id, 1 AS a, 1 AS b, 3 AS major, int(NULL) AS minor, true AS deleted_at")
+    mapping = RowMapping.of(delete_when="deleted_at")
+    _, dump = parse_input(log, open_input(spark, rows, FileOptions(), log.types), mapping, "fail")
+    difference = compare_dump(log, dump, to_frame(log, stored), now=START_MICROS // 1000, is_whole=is_whole)
+
+    records = difference.request.rows.select("tombstone", "key.id", "value.major", derived.read_flagged()).collect()
+    assert list(map(tuple, records)) == [(True, *record) for record in expected]
+    assert not any(difference.counts.values())
+
+
+def find_whole_rows(log, source, options):
     """Return the keys whose flagged record sets the values of its row."""
-    log = describe_topic(spark, (), SOURCE, **settings)
-    log = replace(log, types=Types(log.types.key, frames.parse_type(spark, value, what="value")))
     mapping = RowMapping.of(delete_when="deleted_at IS NOT NULL")
-    _, request = parse_input(log, open_input(spark, str(source), options, log.types), mapping, "ignore")
+    _, request = parse_input(log, open_input(log.spark, str(source), options, log.types), mapping, "ignore")
     rows = request.rows.select("key.id", "problem", derived.read_flagged()).collect()
     assert [(problem, header is None) for _, problem, header in rows] == [(None, False)] * 2
     return sorted(key for key, _, header in rows if header["keeps"] is not None)
@@ -269,15 +283,18 @@ def test_facts_about_a_delivery_are_no_values(spark, tmp_path, value, expected):
     (tmp_path / "dt=1").mkdir()
     lines = ["id,name,other,_synced,batch,deleted_at", "1,a,7,7,7,2024-01-04", "2,,7,7,7,2024-01-04"]
     (tmp_path / "dt=1" / "rows.csv").write_text("\n".join(lines))
-    settings = {"change.only.columns": "batch"}
-    assert find_whole_rows(spark, tmp_path, value, FileOptions(form="csv"), **settings) == expected
+    log = describe_topic(spark, (), SOURCE, **{"change.only.columns": "batch"})
+    log = replace(log, types=Types(log.types.key, frames.parse_type(spark, value, what="value")))
+    assert find_whole_rows(log, tmp_path, FileOptions(form="csv")) == expected
 
 
-def test_the_placeholders_of_a_delete_event_are_no_values(spark, tmp_path):
+def test_the_placeholders_of_a_delete_event_are_no_values(lake, tmp_path):
     rows = {"u": {"id": 1, "seats": 4}, "d": {"id": 2, "seats": 0}}
     messages = [
         {"key": {"id": row["id"]}, "value": postgresql(op, row | {"deleted_at": "2024-01-04"}, row["id"])}
         for op, row in rows.items()
     ]
     options = FileOptions(decode={"key": "debezium", "value": "debezium"})
-    assert find_whole_rows(spark, write_lines(tmp_path, *messages), "seats INT, deleted_at STRING", options) == [1]
+    settings = {SETTING: "deleted_at", VALUES: SOURCE, "publish.exclude.columns": "deleted_at"}
+    topic = lake.create_topic("t", key="id INT", value="seats INT, deleted_at STRING", settings=settings)
+    assert find_whole_rows(topic.log, write_lines(tmp_path, *messages), options) == [1]

@@ -70,6 +70,15 @@ def test_a_folder_of_changes_with_a_revert_and_an_erasure(lake, tmp_path, delive
     assert topic.verify().problems == []
 
 
+def test_a_delete_with_only_its_key_and_a_tools_metadata(lake, tmp_path, deliver):
+    header = "_airbyte_raw_id,_ab_cdc_lsn,_ab_cdc_deleted_at,id,name"
+    deliver("2024_01_01_1704074400000_0.csv", f"{header} r1,1,,1,a r2,2,,2,b")
+    deliver("2024_01_05_1704420000000_0.csv", f"{header} r3,3,2024-01-04,1, r4,4,2024-01-04,2,z r5,5,2024-01-04,7,")
+    options = {"delete_when": "_ab_cdc_deleted_at IS NOT NULL", "soft_delete": "_ab_cdc_deleted_at"}
+    lake.run(lake.init("t", tmp_path / "in", key_columns="id", order_by="_ab_cdc_lsn", sync=False, **options))
+    assert read_rows(lake, "id", "name", "_ab_cdc_deleted_at") == [(1, "a", day(4)), (2, "z", day(4))]
+
+
 @pytest.mark.parametrize("select", [None, "*, deleted_at AS _timestamp"])
 def test_json_whose_first_file_has_no_delete(lake, tmp_path, deliver, select):
     deliver("d1.ndjson", [{"id": key, "name": "a", "town": "Ayr", "deleted_at": None} for key in (1, 2)])
@@ -100,6 +109,43 @@ def test_dumps_with_a_history_over_spark_connect_in_a_catalog(spark, tmp_path, d
         assert [(key, name, end.day) for key, name, end in periods] == [(1, "a", 4), (4, "d", 5)]
         again = lake.topic("t").sync(str(tmp_path / "in" / "t_2024-01-09.csv"), delete_when=BY_TIME["delete_when"])
         assert (again.inserted, again.updated, again.deleted, again.unchanged) == (0, 0, 0, 3)
+
+
+def test_a_revert_removes_the_flagged_rows_that_a_later_dump_lacks(lake, tmp_path, deliver):
+    def read():
+        return [row for row in read_rows(lake, "id", "name", "deleted_at") if row[2]]
+
+    def read_periods():
+        return [row for row in read_rows(lake, "id", "_valid_to", table="history") if row[1]]
+
+    rest = "id,name,rev,deleted_at 5,e,1, 6,f,1, 7,g,1,"
+    agreed = "3,y,2,2024-01-02"
+    deliver("t_2024-01-01.csv", f"{rest} 1,a,1, 2,b,1,2024-01-01 3,c,1,")
+    deliver("t_2024-01-05.csv", f"{rest} {agreed} 1,bad,2,2024-01-04 2,bad,2,2024-01-04 9,bad,2,2024-01-04")
+    deliver("t_2024-01-09.csv", f"{rest} {agreed}")
+    config = lake.init("t", tmp_path / "in", order_by="rev", sync=True, history=True, **BY_TIME)
+    lake.run(config)
+    assert read() == [(1, "bad", day(4)), (2, "bad", day(4)), (3, "y", day(2)), (9, "bad", day(4))]
+    assert read_periods() == [(1, day(4)), (3, day(2))]
+
+    lake.topic("t").revert("t_2024-01-05.csv", publish=True)
+    reverted = read()
+    assert [row[:2] for row in reverted] == [(1, "a"), (2, "b"), (3, "y")]
+    assert reverted[1:] == [(2, "b", day(1)), (3, "y", day(2))]
+    assert read_periods() == [(1, day(9)), (3, day(2))]
+    deliver("t_2024-01-10.csv", f"{rest} {agreed}")
+    lake.run(config)
+    assert read() == reverted
+
+
+def test_a_revert_keeps_the_timestamp_of_a_delete_that_a_later_dump_repeats(lake, tmp_path, deliver):
+    deliver("t_2024-01-01.csv", "id,name,deleted_at 1,a, 2,b, 3,c,")
+    deliver("t_2024-01-05.csv", "id,name,deleted_at 1,a,2024-01-02T00:00:00Z 2,bad, 3,c,")
+    deliver("t_2024-01-09.csv", "id,name,deleted_at 1,a,2024-01-02T00:00:00Z 2,b, 3,c,")
+    options = {**BY_TIME, "soft_delete": None, "select": "id, name, deleted_at AS _timestamp"}
+    lake.run(lake.init("t", tmp_path / "in", order_by="none", sync=True, history=True, **options))
+    lake.topic("t").revert("t_2024-01-05.csv", publish=True)
+    assert read_rows(lake, "id", "_valid_to", table="history") == [(1, day(2)), (2, None), (3, None)]
 
 
 def test_the_flag_is_the_ordering_column(lake, tmp_path, deliver):

@@ -82,10 +82,15 @@ def takes_dump_times(log: TopicLog, end: LogEnd, target: Target) -> bool:
 
 
 def redate_kept(log: TopicLog, target: Target, records: DataFrame) -> DataFrame:
-    """Give each record the time of the dump in its ``kept_by``, if any. Its timestamp and its rank stay."""
+    """Give each record the time of the dump in its ``kept_by``, if any. Its timestamp and its rank stay.
+
+    A delete that its row has dated, by a flag or a timestamp, has that time in every dump.
+    """
     times = {dump: time.isoformat() for dump, time in date_dumps(target.appends).items()}
     text = F.try_element_at(F.from_json(F.lit(json.dumps(times)), "map<string,string>"), F.col("kept_by"))
-    is_redated = text.isNotNull()
+    has_own_timestamp = derived.read_header(derived.DUMP_TIME) == derived.format_time(F.unix_micros("timestamp"))
+    has_own_time = derived.read_flagged()["micros"].isNotNull() | (F.col("tombstone") & has_own_timestamp)
+    is_redated = text.isNotNull() & ~has_own_time.eqNullSafe(True)
     if log.rule.uses_create_time(log.config):
         # Without such a header, the record's own timestamp dates it.
         is_redated &= F.exists("headers", lambda header: header["key"].isin(*derived.TIME_HEADERS))
