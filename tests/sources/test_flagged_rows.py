@@ -111,6 +111,7 @@ def test_dumps_with_a_history_over_spark_connect_in_a_catalog(spark, tmp_path, d
         assert (again.inserted, again.updated, again.deleted, again.unchanged) == (0, 0, 0, 3)
 
 
+@pytest.mark.required
 def test_a_revert_removes_the_flagged_rows_that_a_later_dump_lacks(lake, tmp_path, deliver):
     def read():
         return [row for row in read_rows(lake, "id", "name", "deleted_at") if row[2]]
