@@ -13,7 +13,7 @@ from lakelog.adoption import switch
 from lakelog.adoption.disagreement import UNCHANGED
 from lakelog.adoption.draft import AdoptionOptions as AdoptionOptions
 from lakelog.adoption.draft import Draft
-from lakelog.adoption.findings import collect_findings
+from lakelog.adoption.findings import add_findings
 from lakelog.adoption.mode import Mode
 from lakelog.api.operations import adoption
 from lakelog.api.operations.topics.starting_over import delete_for_adoption
@@ -86,7 +86,7 @@ class Adoption(Course):
             result = self._preview(settings, sources)
             notes = [*result.notes, *draft.notes, *draft.left_out.describe()]
             result = replace(result, trial=str(draft.trial_table) if self._options.trial else None, notes=notes)
-            self.result = collect_findings(draft, sources, self.start_spark(draft.request)).add_to(result)
+            self.result = add_findings(result, draft, sources, self.start_spark(draft.request))
         return []
 
     def _preview(self, settings: Settings, sources: Sequence[Source]) -> Adopted:
@@ -117,7 +117,7 @@ class Adoption(Course):
             result = replace(result, trial=trial, notes=[*notes, self._describe_trial()])
         else:
             result = replace(result, notes=[*result.notes, *notes, draft.describe_way_back()])
-        self.result = collect_findings(draft, settings.sources[name], self._lake.spark).add_to(result)
+        self.result = add_findings(result, draft, settings.sources[name], self._lake.spark)
 
     def _start(self, settings: Settings) -> Adopted:
         draft = self._draft

@@ -4,17 +4,16 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 from dataclasses import replace
-from typing import TYPE_CHECKING, NamedTuple
+from typing import TYPE_CHECKING
 
 from lakelog.adoption.draft import Draft
 from lakelog.ingest.columns import fold_name
 from lakelog.model.column_settings import CARRYING_SETTINGS
 from lakelog.model.config import INSERT_ONLY_COLUMNS, KEPT_COLUMNS
 from lakelog.model.results import Adopted
-from lakelog.model.results.previews import TransformPreview
 from lakelog.publishing.conversion import to_topic_name
 from lakelog.publishing.merge_history.judging import TopicRules
-from lakelog.publishing.merge_history.review import Review, review_history
+from lakelog.publishing.merge_history.review import review_history
 from lakelog.setup.preview import preview_transform
 from lakelog.sources.protocol import Source
 from lakelog.sources.sampled_input import has_tombstone_column
@@ -24,20 +23,11 @@ if TYPE_CHECKING:
     from pyspark.sql import SparkSession
 
 
-class Findings(NamedTuple):
-    """The ``clauses`` and the ``preview`` of `Adopted`."""
+def add_findings(result: Adopted, draft: Draft, sources: Sequence[Source], spark: SparkSession) -> Adopted:
+    """Review the table's history, and in a dry run try the transform. Writes nothing.
 
-    review: Review
-    preview: TransformPreview | None
-
-    def add_to(self, result: Adopted) -> Adopted:
-        """Add the findings to a result, with a note for each clause that will not be applied."""
-        notes = list(dict.fromkeys([*self.review.list_warnings(), *result.notes]))
-        return replace(result, clauses=list(self.review.clauses), preview=self.preview, notes=notes)
-
-
-def collect_findings(draft: Draft, sources: Sequence[Source], spark: SparkSession) -> Findings:
-    """Review the table's history, and in a dry run try the transform. Writes nothing."""
+    The result gets the ``clauses``, the ``preview``, and a note for each clause that will not be applied.
+    """
     request = draft.request
     existing = draft.existing
     keys = list(map(to_topic_name, existing.keys))
@@ -63,4 +53,6 @@ def collect_findings(draft: Draft, sources: Sequence[Source], spark: SparkSessio
         preview = preview_transform(
             source, request.topic, lambda: spark, keys=keys, adopted=existing, order=order, ignored=left_out
         )
-    return Findings(review_history(draft.history, rules), preview)
+    review = review_history(draft.history, rules)
+    notes = list(dict.fromkeys([*review.list_warnings(), *result.notes]))
+    return replace(result, clauses=list(review.clauses), preview=preview, notes=notes)
