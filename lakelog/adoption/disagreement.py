@@ -40,8 +40,9 @@ def build_error(log: TopicLog, verdict: Verdict, compared: ComparedWithTable) ->
         effect=UNCHANGED,
         fix=join_sentences(
             f"Correct the cause, and repeat {name_invocation()} with {spell_options(trial=True, replace=True)} to"
-            f" start again from the table's rows. To switch anyway, add {spell_option('accept_differences')}, which"
-            " keeps those rows as the table has them, until their next change.",
+            " start again from the table's rows. If you have stated the old job's position, state where it is now. To"
+            f" switch anyway, add {spell_option('accept_differences')}, which keeps those rows as the table has them,"
+            " until their next change.",
             finish,
         ),
         name="SOURCE_DIFFERS",

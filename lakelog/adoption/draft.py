@@ -270,7 +270,8 @@ def _require_adoptable(request: SetupRequest, options: AdoptionOptions) -> None:
         problem = f"The adoption chooses {target.SETTING}."
     elif request.source_table.get("mirror"):
         problem = f"{name_option('mirror')} keeps Kafka's offsets, which leave no room for the table's rows."
-    elif options.trial and (options.correct is not None or options.accept_differences):
+    elif options.trial and not request.start_over and (options.correct is not None or options.accept_differences):
+        # The advice to start again adds its options to the command of a switch, which may have these.
         option = name_option("accept_differences" if options.accept_differences else "correct")
         problem = f"{option} applies to the switch, because a trial never writes to the table."
     else:
