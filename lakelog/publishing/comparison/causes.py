@@ -37,7 +37,7 @@ class Facts:
         is_not_older: It has the same or a higher one. Neither of the two holds if a side has no such value.
         may_be_ahead: The topic's input was not loaded, and the row may have come from it.
         has_foreign_value: In a column that an append fills in, the row has a value that no record of the key has.
-        has_rewritten_value: The job has updated a column that is insert-only in the topic.
+        has_rewritten_value: The job has updated an insert-only column, or a change-only one and nothing else.
         has_kept_stamp: It has updated the row, but not a column that is not compared, and that the topic sets anew.
         is_tie: The table shows a record of the winner's rank.
         has_other_filling: The row only differs in columns that an append fills in.
@@ -117,7 +117,7 @@ RULES = (
     # The table shows a record, but the job has filled a column in its own way.
     Rule("a stamp from the insert", UNEXPLAINED, KEPT, lambda key: key.has_kept_stamp),
     Rule("a value of no record", UNEXPLAINED, WROTE, lambda key: key.shows_record and key.has_foreign_value),
-    Rule("an update of an insert-only column", UNEXPLAINED, WROTE, lambda key: key.has_rewritten_value),
+    Rule("an update that the topic leaves out", UNEXPLAINED, WROTE, lambda key: key.has_rewritten_value),
     # The table shows another record than the winner.
     RESEND,
     Rule("the job's own order", UNEXPLAINED, CHOSE, lambda key: key.is_explained and key.is_preferred),

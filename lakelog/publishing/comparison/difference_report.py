@@ -216,7 +216,7 @@ def _describe_theirs(log: TopicLog, row: Row) -> str:
     if not row["copies"] and row["shown_offset"] is None:
         return "has no row"
     if facts.has_rewritten_value:
-        return "has updated an insert-only column"
+        return "has updated a column that is insert-only or change-only"
     if facts.has_other_filling:
         return "has kept the value of another record"
     shown = _name_record(log, row["shown_version"], row["shown_offset"])

@@ -64,7 +64,6 @@ class FactFinder:
         )
         rows = rows.withColumn("has_other_filling", self._select_other_filling())
         rows = self._add_skipped(rows) if self.review else rows.withColumn("has_skipped", F.lit(False))
-        insert_only = build_names_sql(select_columns(self.pairing.log, INSERT_ONLY_COLUMNS))
         is_resent = F.expr("resent.offset = ours.offset") & ~_overlaps("columns", columns.kept)
         facts = {
             "has_row": F.col("theirs").isNotNull(),
@@ -74,7 +73,7 @@ class FactFinder:
             "is_older": F.expr("their_version < ours.version"),
             "is_not_older": F.expr("their_version >= ours.version"),
             "may_be_ahead": F.lit(not self.is_loaded) & F.expr("(their_version > ours.version) IS NOT FALSE"),
-            "has_rewritten_value": F.expr(f"arrays_overlap(array_intersect(columns, rewritten), {insert_only})"),
+            "has_rewritten_value": self._select_rewritten(),
             "has_kept_stamp": _overlaps("columns", columns.stamps),
             "is_tie": self._select_tie() & ~F.col("has_other_filling"),
             "is_resent": is_resent,
@@ -118,6 +117,13 @@ class FactFinder:
         is_outdated = _overlaps("columns", columns.kept) & F.expr("(shown.offset != ours.offset) IS TRUE")
         is_only_filled = F.expr("difference = 'different' AND copies = 1") & ~_overlaps("columns", columns.stated)
         return is_only_filled & (F.col("has_foreign_value") | ~is_outdated)
+
+    def _select_rewritten(self) -> Column:
+        """Select the rows in which the job has updated an insert-only column, or nothing but change-only ones."""
+        insert_only = build_names_sql(select_columns(self.pairing.log, INSERT_ONLY_COLUMNS))
+        rewritten = "array_intersect(columns, rewritten)"
+        is_alone = f"has_other_filling AND change IS NULL AND size({rewritten}) > 0"
+        return F.expr(f"arrays_overlap({rewritten}, {insert_only}) OR ({is_alone})")
 
     def _select_tie(self) -> Column:
         """Records tie if they have the same version, or without versions, came in one file or commit.
