@@ -84,6 +84,9 @@ def take_over(topic: Topic, sources: Sequence[Source], *, as_options: bool = Fal
                 if not state.has_positions(epoch) and replay.has_events and not replay.is_started:
                     steps.ignore_volatile_columns(sources)
                     steps.skip_applied_events()
+                elif as_options and not replay.has_events and source.transform is not None:
+                    steps.ignore_volatile_columns(sources)
+                    steps.check_mapping(replay.end)
             if lacking is not None:
                 unsampled.discard(source.identity)
             notes += steps.notes
@@ -161,39 +164,41 @@ class _Steps:
         if self.replay.stated is None and position != self.replay.end:
             self._note_uncertain(position)
         # A trial needs this too, because its comparison only tests the input that arrives later.
-        if note := self._check_mapping(position):
-            self.notes.append(note)
-            if self.as_options:
-                # A script may never show the notes.
-                warn(note, subject=self.topic.name)
-        if applied_events.has_versions(self.context.log, self.events.volatile):
+        # Without versions, a search has only ended because each key's last event equals its row.
+        has_versions = applied_events.has_versions(self.context.log, self.events.volatile)
+        if has_versions or self.replay.stated is not None:
+            self.check_mapping(position)
+        if has_versions:
             if (applied := self._read_applied(position)) is not None:
                 self._append_baseline(applied)
             elif applied_events.list_source_only_columns(self.context.log):
                 self._note_unversioned(self._read_rows().filter("NOT tombstone AND version IS NULL").count())
         self.replay.skip_to(position)
 
-    def _check_mapping(self, position: Position) -> str | None:
-        """Return a warning if the applied events do not give the rows that the old job has made of them."""
-        has_versions = applied_events.has_versions(self.context.log, self.events.volatile)
-        if not has_versions and self.replay.stated is None:
-            # The search has only ended because each key's last event equals its row.
-            return None
+    def check_mapping(self, position: Position) -> None:
+        """Warn if the applied events, or the newest dump, do not give the rows that the old job has made of them."""
         found = self._compare_columns(position)
         if found is None:
-            return None
+            return
         difference = found.describe()
         # With versions, the baseline reports these keys.
-        if difference is None and not has_versions and found.found < found.keys:
+        has_baseline = self.replay.has_events and applied_events.has_versions(self.context.log, self.events.volatile)
+        if difference is None and not has_baseline and found.found < found.keys:
             difference = f"has {format_count(found.keys - found.found, 'key')} that the table lacks."
         if difference is None:
-            return None
+            return
         subject = f"the result of {self.source.transform}" if self.source.transform else str(self.source)
-        return (
-            f"For the input that the old job has applied, {subject} {difference} Unless those rows were edited, or a"
-            " lookup table has changed, the function or an option differs from the job, and each run will write"
-            " rows that the job would not. Check that before the next run."
+        opening = f"For the input that the old job has applied, {subject} {difference} Unless"
+        if not self.replay.has_events:
+            opening = f"For the newest dump, {subject} {difference} Unless the old job has yet to apply that dump,"
+        note = (
+            f"{opening} those rows were edited, or a lookup table has changed, the function or an option differs from"
+            " the job, and each run will write rows that the job would not. Check that before the next run."
         )
+        self.notes.append(note)
+        if self.as_options:
+            # A script may never show the notes.
+            warn(note, subject=self.topic.name)
 
     def _read_applied(self, position: Position) -> DataFrame | None:
         try:
