@@ -39,12 +39,19 @@ AFTER_FIRST_DAY = {
 
 @dataclass(frozen=True)
 class Mistake:
-    """The options that replace a job's own, and what the error should then report, with its own ``advice``, if any."""
+    """The options that replace a job's own, and what the error should then report, with its own ``advice``, if any.
+
+    Attributes:
+        pending: The keys whose last change looks unread because of the mistake, so that any switch applies it.
+        ignorable: The column that the error offers to ignore, in case it needs no more updates.
+    """
 
     options: Mapping
     disagreements: Mapping[str, int]
     columns: list[str] = field(default_factory=list)
     advice: Mapping = field(default_factory=dict)
+    pending: list[int] = field(default_factory=list)
+    ignorable: str | None = None
 
 
 @dataclass(frozen=True)
@@ -77,7 +84,12 @@ def edit_select(job, old, *new):
 
 AS_DOUBLE = edit_select(HASHED, "md5(string(qty)) AS hash", "md5(string(double(qty))) AS hash")
 CASES = {
-    "folder_without_ordering": Case(HASHED, Folder, {"another_type": Mistake(AS_DOUBLE, {"wrote": 6}, ["hash"])}),
+    "folder_without_ordering": Case(
+        # Orders 1 to 3 end with the quantities that they had before the trial.
+        HASHED,
+        Folder,
+        {"another_type": Mistake(AS_DOUBLE, {"wrote": 6}, ["hash"], pending=[1, 2, 3])},
+    ),
     "table_without_ordering": Case(
         LOOKUP, Bronze, {"wrong_value": Mistake({"transform": clean_in_capitals}, {"wrote": 3, "skipped": 2}, ["town"])}
     ),
@@ -93,7 +105,13 @@ CASES = {
         LOOKUP, Kafka, {"missing_filter": Mistake({"transform": clean_without_filter}, {"lacks": 1})}
     ),
     "kafka_with_ordering": Case(
-        ORDERED, Kafka, {"missing_column": Mistake(edit_select(ORDERED, "net + 1 AS gross"), {"wrote": 4}, ["gross"])}
+        ORDERED,
+        Kafka,
+        {
+            "missing_column": Mistake(
+                edit_select(ORDERED, "net + 1 AS gross"), {"wrote": 4}, ["gross"], ignorable="gross"
+            )
+        },
     ),
     "folder_with_ordering_in_a_catalog_over_spark_connect": Case(
         ORDERED,
@@ -126,6 +144,11 @@ FLAGGING = Job(
     {"order_by": "rev", "delete_when": "op = 'D'", "soft_delete": "is_deleted"},
     days={1: DAYS[1], 2: DAYS[2], 5: [(2, 22, 3, "U")], 6: [(4, 40, 2, "D")]},
 )
+UPSERTING = Job(
+    "id BIGINT, qty BIGINT",
+    f"WHEN MATCHED THEN UPDATE SET * {INSERT}",
+    days={1: DAYS[1], 2: [(1, 11, 2, "U"), (2, 21, 2, "U"), (7, 70, 1, "I")], 5: DAYS[5], 6: DAYS[6]},
+)
 BY_REV = {"order_by": "rev", **RESTART}
 # The advice for these names an option.
 ADVISED = {
@@ -137,6 +160,7 @@ ADVISED = {
         Mistake({"insert_only": None}, {"kept": 1}, ["created_at"], {"insert_only": "created_at"}),
     ),
     "wrong_insert_only": (BUSY, Mistake({"insert_only": "created_at,qty"}, {"wrote": 1}, ["qty"])),
+    "wrong_change_only": (UPSERTING, Mistake({"change_only": "qty"}, {"wrote": 2}, ["qty"])),
     "no_soft_delete": (
         FLAGGING,
         Mistake({"soft_delete": "none"}, {"wrote": 2}, ["is_deleted"], {"soft_delete": "is_deleted", **RESTART}),
@@ -149,6 +173,7 @@ REQUIRED = (
     "table_with_ordering",
     "constant_order-corrected",
     "no_insert_only-corrected",
+    "wrong_change_only-accepted",
     "no_soft_delete-corrected",
 )
 
@@ -226,14 +251,15 @@ def play(case, lake, feed, table, production):
 
 
 @pytest.mark.parametrize(
-    ("case", "mistake", "is_accepted"),
+    ("case", "mistake", "way"),
     [
-        mark(f"{name}-{way}", case, mistake, way == "accepted")
+        mark(f"{name}-{way}", case, mistake, way)
         for name, (case, mistake) in MISTAKES.items()
-        for way in ("corrected", "accepted")
+        for way in ("corrected", "accepted", "ignored")
+        if way != "ignored" or mistake.ignorable
     ],
 )
-def test_production_ends_as_the_old_job_would_leave_it_after_each_advice(case, mistake, is_accepted, lake, tmp_path):
+def test_production_ends_as_the_old_job_would_leave_it_after_each_advice(case, mistake, way, lake, tmp_path):
     with open_shop(case, lake, tmp_path) as (lake, feed, table, production):
         spark = lake.spark
         right = list_options(case.job, feed) | AFTER_FIRST_DAY[case.feed]
@@ -244,18 +270,22 @@ def test_production_ends_as_the_old_job_would_leave_it_after_each_advice(case, m
             lake.adopt("orders", table, **options, correct=True)
         details = caught.value.details
         assert (details["disagreements"], sorted(details["columns"])) == (mistake.disagreements, mistake.columns)
-        assert read_advice(str(caught.value)) == [*filter(None, [mistake.advice]), RESTART, ACCEPT]
+        ignore = {"ignore_columns": mistake.ignorable} if mistake.ignorable else {}
+        assert read_advice(str(caught.value)) == [*filter(None, [mistake.advice, ignore]), RESTART, ACCEPT]
 
-        if is_accepted:
+        if way == "accepted":
             before = read_rows(spark, production)
             switched = lake.adopt("orders", table, **options, **ACCEPT, correct=True)
-            assert read_rows(spark, production) == before
+            after = read_rows(spark, production)
+            changed = sorted(key for key in before | after if before.get(key) != after.get(key))
+            assert (changed, switched.applied, switched.corrected) == (mistake.pending, len(mistake.pending), 0)
             assert "each change is written as the trial would have written it" in " ".join(switched.notes)
             return
         # Without advice of its own, the error says to correct the cause and to start again.
-        options = options | mistake.advice if mistake.advice else right | RESTART
+        advice = ignore if way == "ignored" else mistake.advice
+        options = options | advice if advice else right | RESTART
         if options.pop("replace", False):
-            lake.adopt("orders", table, **options, replace=True)
+            lake.adopt("orders", table, **options, correct=True, replace=True)
         run_job(case.job, feed, spark, production, 5)
         before = read_rows(spark, production)
         reference = copy_table(spark, production, tmp_path)
@@ -263,7 +293,10 @@ def test_production_ends_as_the_old_job_would_leave_it_after_each_advice(case, m
         assert read_rows(spark, production) == before
         run_job(case.job, feed, spark, reference, 6)
         lake.run(switched.configuration)
-        assert read_rows(spark, production, before) == read_rows(spark, reference, before)
+        actual, expected = (read_rows(spark, name, before) for name in (production, reference))
+        for row in [*actual.values(), *expected.values()] if way == "ignored" else ():
+            del row[mistake.ignorable]
+        assert actual == expected
 
 
 def copy_table(spark, table, folder):
@@ -330,3 +363,16 @@ def test_a_function_that_is_wrong_for_an_old_row_warns_and_one_that_fails_is_an_
         assert "add load=False" in compared.value.fix
         (loaded,) = lake.compare(trial.configuration, topic="orders", with_table=table, load=False)
         assert loaded.describe()[0].endswith("in 4 keys, because its input was not loaded")
+
+
+def miscount_order_2(rows):
+    return rows.withColumns({"qty": F.expr("if(id = 2, -1, qty)"), "updated_at": F.current_timestamp()})
+
+
+def test_a_function_that_is_wrong_for_a_row_of_the_last_dump_warns(lake, tmp_path):
+    job = Job("id BIGINT, qty BIGINT, updated_at TIMESTAMP", UPSERTING.clauses, {"select": ["*", "now() updated_at"]})
+    with open_shop(Case(job, Folder, {}), lake, tmp_path) as (lake, feed, table, _):
+        options = list_options(UPSERTING, feed) | {"sync": True, "trial": True}
+        finding = r"For the newest dump, .* differs from the table in qty \(1\), of 6 compared rows"
+        with pytest.warns(LakelogWarning, match=finding):
+            lake.adopt("orders", table, **options, transform=miscount_order_2)
