@@ -194,7 +194,9 @@ def main() -> None:
         sides = options.sides.split(",") if options.sides else list(weeks.SIDES)
         has_vectors = not options.no_deletion_vectors
         with ProcessPoolExecutor(1, multiprocessing.get_context("spawn")) as pool:
-            pool.submit(weeks.main, workload, sides, has_vectors=has_vectors, is_verbose=options.each_run).result()
+            pool.submit(
+                weeks.main, workload, sides, options.repeats or 3, has_vectors=has_vectors, is_verbose=options.each_run
+            ).result()
     if options.what == "history":
         plan = autocdc_history.Plan(
             keys=options.rows,

@@ -2,6 +2,7 @@
 
 It needs Spark 4.2. The sides take turns in one classic session. Their tables are in its catalog, and lakelog runs
 without delta-rs, as on a platform. Before the first load, each side warms up Java on a small table of its own.
+A large table takes other plans, so its first file of changes is reported apart from the later ones.
 """
 
 from __future__ import annotations
@@ -106,11 +107,12 @@ def main(case: Case, names: Sequence[str], repeats: int, *, has_vectors: bool = 
 
         take_turns(create_sides("warm"), generate_files(WARM_UP.keys, WARM_UP.changes, 2), folder / "warm")
         sides = create_sides("measured")
-        first, *later = take_turns(sides, generate_files(case.keys, case.changes, 1 + repeats), folder / "in")
+        load, first, *later = take_turns(sides, generate_files(case.keys, case.changes, 2 + repeats), folder / "in")
         expected = sides.pop(PEER).read()
         differences = {name: count_differences(side.read(), expected) for name, side in sides.items()}
         spark.stop()
-    show_medians(f"First load of {case.keys:,} rows, one run", [first], {})
+    show_medians(f"First load of {case.keys:,} rows, one run", [load], {})
+    show_medians(f"The first {case.changes:,} changes, one run", [first], {})
     show_medians(f"{case.changes:,} late, repeated and deleting changes into {case.keys:,} keys", later, differences)
     if wrong := [name for name, side in sides.items() if differences[name] and not isinstance(side, Script)]:
         raise SystemExit(f"The rows of {', '.join(wrong)} differ from AUTO CDC's.")

@@ -161,27 +161,41 @@ class Life:
         )
         print(f"run {run}: {', '.join(sorted(sides))}; {format_steps(seconds)}", flush=True)
 
-    def show(self, title: str) -> None:
-        """Print each side's totals, and how lakelog's costs have changed with the table's age."""
-        totals = {name: sum(map(Counter, costs), Counter()) for name, costs in self.costs.items()}
-        base = totals.get(PEER)
-        lines = []
-        for name, side in self.sides.items():
-            total = totals[name]
-            remark = f"{self.files[name].count_bytes(side.vacuumed_at) / 1e6:,.0f} MB retained, {total['jobs']:g} jobs"
-            if base:
-                remark = f"{total['written_mb'] / base['written_mb']:.2f} times the bytes, {remark}"
-            lines.append(
-                Line(name, total["cpu_s"], total["wall_s"], base and base["cpu_s"], total["written_mb"], remark)
-            )
-        show(title, lines)
-        if "lakelog" not in self.sides:
-            return
-        print(f"lakelog's steps: {format_steps(sum(self.steps, Counter()))}")
-        for what, seconds in (("A merge", [run["merge"] for run in self.steps]), ("A get of ten keys", self.gets)):
-            young = statistics.median(seconds[1 : 1 + COMPARED_RUNS] or seconds)
-            old = statistics.median(seconds[-COMPARED_RUNS:])
-            print(f"{what}: {young:.2f} CPU s from the second run on, {old:.2f} at the end, ratio {old / young:.2f}")
+    def sum_costs(self, name: str) -> Cost:
+        """Return a side's costs since its first load, and the size of the files that it retains at the end."""
+        retained = self.files[name].count_bytes(self.sides[name].vacuumed_at)
+        return {**sum(map(Counter, self.costs[name]), Counter()), "retained_mb": retained / 1e6}
+
+    def count_differences(self) -> int:
+        """Count the keys for which a side's table differs from the first side's."""
+        expected, *others = (side.read() for side in self.sides.values())
+        return sum(count_differences(rows, expected) for rows in others)
+
+
+def compute_medians(samples: Sequence[Mapping[str, float]]) -> dict[str, float]:
+    """Return the median of each figure."""
+    return {name: statistics.median(sample.get(name, 0) for sample in samples) for name in samples[0]}
+
+
+def show_lives(title: str, lives: Sequence[Life]) -> None:
+    """Print the medians of each side's totals, and how lakelog's costs have changed with the table's age."""
+    totals = {name: compute_medians([life.sum_costs(name) for life in lives]) for name in lives[0].sides}
+    base = totals.get(PEER)
+    lines = []
+    for name, total in totals.items():
+        remark = f"{total['retained_mb']:,.0f} MB retained, {total['jobs']:g} jobs"
+        if base:
+            remark = f"{total['written_mb'] / base['written_mb']:.2f} times the bytes, {remark}"
+        lines.append(Line(name, total["cpu_s"], total["wall_s"], base and base["cpu_s"], total["written_mb"], remark))
+    show(title, lines)
+    if "lakelog" not in totals:
+        return
+    print(f"lakelog's steps: {format_steps(compute_medians([sum(life.steps, Counter()) for life in lives]))}")
+    merges = [[run["merge"] for run in life.steps] for life in lives]
+    for what, by_life in (("A merge", merges), ("A get of ten keys", [life.gets for life in lives])):
+        young = statistics.median(cpu for seconds in by_life for cpu in seconds[1 : 1 + COMPARED_RUNS] or seconds)
+        old = statistics.median(cpu for seconds in by_life for cpu in seconds[-COMPARED_RUNS:])
+        print(f"{what}: {young:.2f} CPU s from the second run on, {old:.2f} at the end, ratio {old / young:.2f}")
 
 
 def format_steps(seconds: Mapping[str, float]) -> str:
@@ -189,21 +203,27 @@ def format_steps(seconds: Mapping[str, float]) -> str:
     return ", ".join(f"{name} {cpu:.1f} s" for name, cpu in seconds.items() if cpu >= 0.05)
 
 
-def main(workload: Workload, names: Sequence[str], *, has_vectors: bool, is_verbose: bool) -> None:
-    """Measure the named sides. Call it in a process of its own, which can then not import delta-rs."""
+def main(workload: Workload, names: Sequence[str], repeats: int, *, has_vectors: bool, is_verbose: bool) -> None:
+    """Play the workload on new tables ``repeats`` times.
+
+    Call it in a process of its own, which can then not import delta-rs.
+    """
     sys.modules.update(dict.fromkeys(NATIVE_PACKAGES))
     with tempfile.TemporaryDirectory(prefix="lakelog-bench-") as temporary:
         folder = Path(temporary)
         spark = start_session(folder, {"spark.driver.memory": "4g"})
         warm_up = workload._replace(keys=min(workload.keys, WARM_UP.keys), days=WARM_UP.days, runs_a_day=1)
         Life(spark, folder, "warm", names, has_vectors=has_vectors).play(warm_up, WEEK_MS // WARM_UP.days + 1)
-        life = Life(spark, folder, "measured", names, has_vectors=has_vectors)
-        life.play(workload, DAY_MS // workload.runs_a_day, is_verbose=is_verbose)
-        life.show(
+        lives = []
+        for number in range(repeats):
+            life = Life(spark, folder, f"measured{number}", names, has_vectors=has_vectors)
+            life.play(workload, DAY_MS // workload.runs_a_day, is_verbose=is_verbose)
+            lives.append(life)
+        title = (
             f"Sums of {workload.runs} runs in {workload.days} days, without the first load of {workload.keys:,} keys"
         )
-        expected, *others = (side.read() for side in life.sides.values())
-        differences = sum(count_differences(rows, expected) for rows in others)
+        show_lives(f"{title}, median of {repeats}", lives)
+        differences = sum(life.count_differences() for life in lives)
         spark.stop()
     if differences:
         raise SystemExit(f"The sides differ in {differences:,} rows.")
