@@ -34,8 +34,12 @@ def test_advice_for_two_sources_works_with_null_in_a_part_of_the_key(spark, cli,
     # The old job applies the first file. The second is pending at the switch.
     deliver("north/2.csv", "1,,15,2,U", "5,,50,2,I")
     spark.sql(f"""
-        MERGE INTO {table} t USING (FROM VALUES (1, int(NULL), 15, 2), (5, NULL, 50, 2) AS v(sku, bin, qty, rev)) s
-        ON t.sku <=> s.sku AND t.bin <=> s.bin WHEN MATCHED THEN UPDATE SET * WHEN NOT MATCHED THEN INSERT *""")
+        MERGE INTO {table} t
+        USING (FROM VALUES (1, int(NULL), 15, 2, 'U'), (5, NULL, 50, 2, 'I') AS v(sku, bin, qty, rev, op)) s
+        ON t.sku <=> s.sku AND t.bin <=> s.bin
+        WHEN MATCHED AND s.op = 'D' THEN DELETE
+        WHEN MATCHED THEN UPDATE SET *
+        WHEN NOT MATCHED THEN INSERT *""")
     deliver("south/2.csv", "2,,,2,D", ",4,44,2,U")
     switched = run(cli, f"{ADOPT} --from south").out
     assert "corrected 0 keys, kept 0 as the table had them, and applied the pending changes of 2" in switched
