@@ -43,6 +43,7 @@ def build_row(key, tier, rev=None):
 
 @pytest.mark.long
 @pytest.mark.parametrize("config", [BY_REV, BY_HEADER], ids=["column", "header"])
+@pytest.mark.required
 def test_deletes_and_updates_without_a_version_keep_the_history(lake, config):
     topic = lake.create_topic("t", key="id INT", value="tier STRING, rev INT", config=config)
     kept = [build_row(2, "x", 1), build_row(3, "y", 1)]
@@ -98,6 +99,7 @@ def test_a_complete_dump_undoes_an_incomplete_one_under_timestamp_ordering(lake,
 
 @pytest.mark.long
 @pytest.mark.parametrize("config", [BY_TIME, BY_HEADER], ids=["timestamp", "header"])
+@pytest.mark.required
 def test_an_unchanged_row_defeats_a_delayed_change(lake, config):
     def build(key, tier, version):
         return {"id": key, "tier": tier, "_timestamp": version, "_headers": [["seq", str(version)]]}

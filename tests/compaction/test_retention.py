@@ -62,6 +62,7 @@ def test_retention_deletes_old_segments(lake: Lake, clock: Clock) -> None:
 
 
 @pytest.mark.long
+@pytest.mark.required
 def test_delete_records_validates_and_moves_log_start(lake: Lake) -> None:
     topic = lake.create_topic("t", config={"cleanup.policy": "compact,delete"})
     topic.append([{"key": b"%d" % number, "value": b"1"} for number in range(5)])

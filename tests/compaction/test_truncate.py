@@ -116,6 +116,7 @@ def test_emptied_log_keeps_its_end_offset(lake: Lake) -> None:
 
 
 @pytest.mark.long
+@pytest.mark.required
 def test_consumer_group_blocks_truncation(lake: Lake, clock: Clock) -> None:
     topic = create_orders(lake, 1, **{"offsets.retention.ms": 1000})
     append_records(topic, (0, "a", "1"), (0, "b", "1"))

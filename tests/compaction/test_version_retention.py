@@ -65,6 +65,7 @@ def test_concurrent_merge_of_late_record_keeps_version(
 
 
 @pytest.mark.long
+@pytest.mark.required
 def test_version_is_kept_while_log_has_late_record(lake: Lake, clock: Clock) -> None:
     """Otherwise a rebuild would bring the key back. The version is dropped once the late record is cleaned."""
     config = {"compaction.strategy": "timestamp", "delete.retention.ms": 0, "tombstone.version.retention.ms": DAY}

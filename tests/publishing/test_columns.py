@@ -33,6 +33,7 @@ def rename(description, **names):
     return [{**field, "name": names.get(old, old)} for old, field in description["columns"].items()]
 
 
+@pytest.mark.required
 def test_columns_are_renamed_in_place_with_column_mapping(lake, spark, adopt):
     name = adopt(
         "(sk BIGINT GENERATED ALWAYS AS IDENTITY, id INT NOT NULL, `the name` VARCHAR(5) NOT NULL DEFAULT 'x'"
@@ -117,6 +118,7 @@ def test_a_field_is_added_beside_varchar_and_rejected_beside_char(lake, adopt):
 
 
 @pytest.mark.parametrize("adopt", ["path"], indirect=True)
+@pytest.mark.required
 def test_names_and_char_inside_arrays_and_maps_survive_a_merge_and_a_rewrite(lake, spark, adopt):
     name = adopt(
         "(id INT, parts ARRAY<STRUCT<`the code`: STRING>>, bins MAP<CHAR(2), ARRAY<CHAR(2)>>, n INT, fax STRING)"

@@ -92,6 +92,7 @@ def test_keys_that_the_table_would_change_are_rejected(lake, spark, tmp_path):
 
 
 @long
+@pytest.mark.required
 def test_a_table_that_cannot_follow_is_refused_before_anything_changes(lake, spark, tmp_path):
     topic = lake.create_topic("counts", key="id INT", value="n INT")
     cases = {
@@ -301,6 +302,7 @@ def test_an_identity_column_survives_a_new_key_and_an_added_column(lake, spark, 
 
 
 @long
+@pytest.mark.required
 def test_the_time_column_does_not_overwrite_a_column_of_the_user(lake, spark, tmp_path):
     rows = spark.sql("SELECT 1 AS id, 'a' AS name, TIMESTAMP '2020-01-01' AS seen")
     rows.write.format("delta").save(str(tmp_path / "table"))

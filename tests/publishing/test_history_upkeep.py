@@ -75,6 +75,7 @@ def test_an_erasure_removes_all_periods_at_once_and_maintenance_purges_them(lake
     assert (status.history.state, "history" in status.storage) == ("current", True)
 
 
+@pytest.mark.required
 def test_a_damaged_or_changed_table_is_reported_and_written_again(lake):
     plans = create_published_plans(lake)
     before = list_periods(plans)

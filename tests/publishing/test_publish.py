@@ -179,6 +179,7 @@ def test_another_writer_is_named_and_overwritten_only_on_request(lake, tmp_path,
 
 
 @pytest.mark.long
+@pytest.mark.required
 def test_only_an_empty_table_is_taken_without_adoption(lake, tmp_path):
     spark, customers = lake.spark, create_customers(lake, False)
     put(customers, k1="a")

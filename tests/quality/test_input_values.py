@@ -61,6 +61,7 @@ def list_failed(verdict):
 
 @pytest.mark.long
 @pytest.mark.parametrize("form", ["csv", "json", "parquet"])
+@pytest.mark.required
 def test_rules_read_the_file(create, tmp_path, form):
     present = expect("present", "values_to_not_be_null", "Net Weight")
     maximum = expect("max", "max_to_be_between", "at", max_value=parameter("now"))
@@ -158,6 +159,7 @@ def test_parameter_expressions():
 
 
 @pytest.mark.long
+@pytest.mark.required
 def test_quoted_empty_fields_are_missing_and_text_is_out_of_range(create, tmp_path):
     orders = create(REGEX, WEIGHT, rows("light", "tare IS NULL OR tare < 2"), on_failure="quarantine")
     good = GOOD | {"tare": 1.5}

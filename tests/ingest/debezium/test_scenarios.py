@@ -26,7 +26,7 @@ from tests.ingest.debezium.captures import (
 from tests.printed import drop_lake_options
 from tests.quality.folders import rows as row_rule
 from tests.quality.folders import write
-from tests.tiers import mark_long
+from tests.tiers import mark_long, require_in_ci
 
 RULES = {
     "header": POSITION_ORDERING,
@@ -101,7 +101,7 @@ def test_scenarios_equal_postgresql_under_position_ordering(lake):
 
 
 @pytest.mark.long
-@pytest.mark.parametrize("rule", ["column", *mark_long("timestamp", "offset", "header")])
+@pytest.mark.parametrize("rule", require_in_ci(["column", "timestamp", "offset", "header"], "column"))
 def test_scenarios_equal_postgresql_under_their_own_ordering(lake, rule):
     names = [name for name in REPLICABLE if SCENARIOS[name]["config"] == RULES[rule] and name != "truncate"]
     warnings = assert_replicated(lake, names, RULES[rule])
@@ -111,6 +111,7 @@ def test_scenarios_equal_postgresql_under_their_own_ordering(lake, rule):
 @pytest.mark.long
 @pytest.mark.parametrize("rule", ["timestamp", *mark_long("header")])
 @pytest.mark.parametrize("size", ["small", "large"])
+@pytest.mark.required
 def test_tombstone_in_a_later_batch_ranks_with_its_delete(lake, rule, size, monkeypatch):
     if size == "large":
         monkeypatch.setattr("lakelog.checks.cdc.BROADCAST_MAX_ROWS", 0)
@@ -138,6 +139,7 @@ def test_truncate_deletes_earlier_rows_in_any_arrival_order(lake, rule):
 
 
 @pytest.mark.long
+@pytest.mark.required
 def test_truncate_of_an_empty_topic_is_remembered(lake):
     topic = create_topic(lake, "header")
     truncate = build_change("t", None, 50)
@@ -216,6 +218,7 @@ def test_json_column_becomes_a_variant(spark):
 
 
 @pytest.mark.long
+@pytest.mark.required
 def test_placeholders_of_every_type_equal_postgresql(lake):
     names = ["toast_types", "toast_types_noschema"]
     value = ", ".join(f"{column} {ddl}" for column, _, ddl in list_columns(names[0]))

@@ -34,6 +34,7 @@ def create_with_later_snapshot(lake: Lake) -> Topic:
 
 
 @pytest.mark.long
+@pytest.mark.required
 def test_readers_rewind_to_gap_unless_snapshot_covers_it(lake: Lake) -> None:
     orders = create_with_later_snapshot(lake)
     behind = replace(orders.position(), offsets={0: 3, 1: 0})
