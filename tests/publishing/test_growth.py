@@ -51,7 +51,7 @@ def test_runs_and_recovery_across_the_switch_to_deletion_vectors(spark, tmp_path
             reverted = topic.publish()
             assert summarize(reverted) == ("incremental", 0, 2, 1)
 
-            topic.maintain()
+            topic.maintain(full=True)
             assert len(DeltaTable(describe(client, published)["location"]).file_uris()) == 1
             assert read_feed(topic, reverted.version + 1) == []
             assert orders.read_versions(client) == original
