@@ -86,6 +86,8 @@ def show_medians(title: str, costs: Sequence[Mapping[str, Cost]], differences: M
     for name in sorted(costs[0]):
         median = {metric: statistics.median(by_side[name][metric] for by_side in costs) for metric in costs[0][name]}
         remark = f"{median['jobs']:g} jobs"
+        if len(costs) > 1:
+            remark += ", CPU s by run: " + " ".join(f"{by_side[name]['cpu_s']:.1f}" for by_side in costs)
         if name in differences:
             remark += f", {differences[name]:,} rows differ from AUTO CDC's"
         lines.append(Line(name, median["cpu_s"], median["wall_s"], base, median["written_mb"], remark))

@@ -128,9 +128,10 @@ def measure(spark, folder: Path, plan: Plan) -> Iterable[Result]:
         take_turns(create_sides("warm"), map(date_versions, warm_up), folder / "warm")
     sides = create_sides("measured")
     inbox = folder / "in"
-    files = map(date_versions, generate_files(plan.keys, plan.changes, 1 + plan.loads + 2 * plan.repeats))
-    first, *later = take_turns(sides, itertools.islice(files, 1 + plan.repeats), inbox)
-    yield Result(f"First load of {plan.keys:,} rows, one run", [first], {})
+    files = map(date_versions, generate_files(plan.keys, plan.changes, 2 + plan.loads + 2 * plan.repeats))
+    load, first, *later = take_turns(sides, itertools.islice(files, 2 + plan.repeats), inbox)
+    yield Result(f"First load of {plan.keys:,} rows, one run", [load], {})
+    yield Result(f"The first {plan.changes:,} changes, one run", [first], {})
     title = f"{plan.changes:,} late, repeated and deleting changes into {plan.keys:,} keys"
     yield Result(title, later, compare_sides(sides))
     if plan.loads:
