@@ -1,4 +1,4 @@
-"""Benchmarks of lakelog beside plain Spark and Delta code. docs/performance.md has their methods and figures.
+"""Benchmarks of lakelog beside plain Spark and Delta code. docs/performance.md has the published figures.
 
 | Benchmark | Target for CPU time |
 |---|---|
