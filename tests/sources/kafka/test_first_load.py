@@ -190,8 +190,10 @@ def test_login_and_registry_as_in_the_guide(shop, cli, broker, registry, monkeyp
         assert result.code == 2 and problem in result.err and PASSWORD not in result.err, result
     example = re.search(r"ORDERS_JAAS='(.*?)'.*?lakelog (init.*?)```", GUIDE.read_text(), re.DOTALL)
     monkeypatch.setenv("ORDERS_JAAS", example[1].replace("PASSWORD", PASSWORD))
-    command = example[2].replace("\\\n", "").replace("https://registry:8081", registry.options[URL])
-    shop.succeed(command.replace("broker:9093/orders", f"127.0.0.1:{broker.secured_port}/{shop.name}") + trust)
+    command = example[2].replace("\\\n", "")
+    command = command.replace("broker:9093/orders", f"127.0.0.1:{broker.secured_port}/{shop.name}")
+    decode = re.search(r"--decode avro,\S*env:REGISTRY_LOGIN", GUIDE.read_text())[0]
+    shop.succeed(f"{command} {decode.replace('https://registry:8081', registry.options[URL])} {trust}")
     assert shop.load() == [("a", 1)]
     assert f"{shop.name} has 2 partitions" in shop.succeed("doctor --spark")
 
