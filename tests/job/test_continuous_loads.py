@@ -81,7 +81,7 @@ def read_published(folder, topic):
 
 
 def test_cycles_load_audit_and_compact_only_when_needed(spark, tmp_path, monkeypatch):
-    monkeypatch.setattr(steps, "COMPACTION_COMMITS", 3)
+    monkeypatch.setattr(steps, "COMPACTION_COMMITS", 2)
     monkeypatch.setattr(small_files, "MIN_SMALL_FILES", 3)
     monkeypatch.setattr(maintain, "BUSY_RUNS_VERSION", 3)
     suite = {"name": "files.table", "expectations": [{"type": "expect_column_to_exist", "kwargs": {"column": "key"}}]}
