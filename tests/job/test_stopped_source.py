@@ -16,8 +16,9 @@ def test_revert_is_published_although_its_correction_is_invalid(lake, tmp_path):
     lake.topic("stock").revert("2.csv", publish=False)
     (folder / "2.csv").write_text("id,qty\n1,many\n")
 
-    for last_step in ("publish", "append"):
+    for last_steps in (["publish", "clean"], ["append"]):
         with pytest.raises(InvalidRecords) as raised:
             lake.run(config)
-        assert raised.value.details["runs"][0]["steps"][-1]["step"] == last_step
+        steps = [step["step"] for step in raised.value.details["runs"][0]["steps"]]
+        assert steps[-len(last_steps) :] == last_steps
         assert dict(lake.spark.read.format("delta").load(table).collect()) == {1: 1}
