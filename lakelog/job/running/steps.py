@@ -22,6 +22,7 @@ from lakelog.api.topic import Topic
 from lakelog.compaction.expiry import KnownExpiry
 from lakelog.compaction.findings import save_findings
 from lakelog.errors import Conflict, Damaged, LakelogError, NotReady, extend_message
+from lakelog.job.running.provenance import has_versions
 from lakelog.latest.erasure.erased_keys import LEFT_OUT
 from lakelog.latest.views import find_reader_view
 from lakelog.maintenance import vacuuming
@@ -80,7 +81,7 @@ class RunContext:
         open_with_spark: Starts Spark and opens the topic on it. None if ``reader`` has a session.
         previous: The report of the topic's previous run, or an empty dict.
         is_idle: Whether that run left nothing to do, and neither the tables nor the settings have changed since. It is
-            decided before the first step, and ends with the first step that does any work.
+            decided before the first step, and ends with the first step that does any work or finds its work done.
         schedule: What this run passes on to the next; see `Run.schedule`.
         checked: The versions of bronze and silver at which nothing was left to merge or clean.
         audited: The version of the latest table that this run audited, or the previous cycle of a continuous run.
@@ -146,7 +147,17 @@ def append(work: RunContext, on_progress: ProgressCallback) -> StepResult:
     if may_skip and work.is_idle and digest is not None and digest == work.previous["schedule"].get("sources"):
         return _build_append_result([_clear(source) for source in work.recall("append")["report"]["sources"]], None)
     if may_skip and work.open_with_spark is not None and (idle := _report_if_idle(work)) is not None:
-        return _build_append_result(idle, None)
+        result = _build_append_result(idle, None)
+    else:
+        result = _append_on_spark(work, digest, on_progress)
+    # Another process may have loaded the new input first, and left its merge to this run.
+    if work.is_idle and result.outcome == NOTHING:
+        work.is_idle = has_versions(work.reader, work.previous["after"])
+    return result
+
+
+def _append_on_spark(work: RunContext, digest: str | None, on_progress: ProgressCallback) -> StepResult:
+    """Append from the sources, whose state was ``digest``, and record the state that the next run may skip."""
     error: LakelogError | None = None
     try:
         taken = append_from(work.start_spark(), work.sources, on_progress=on_progress)
