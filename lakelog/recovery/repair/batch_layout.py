@@ -33,6 +33,11 @@ class ControlRow(NamedTuple):
         content = self.content
         return int(self.offset + 1 - content.get("records", 0) - content.get("holes", 0))
 
+    @property
+    def is_marker(self) -> bool:
+        """Whether a batch row covers no offsets. A restore ends the log with one, under the id of its last batch."""
+        return self.first > self.offset
+
 
 class Merged(NamedTuple):
     """How far the latest table has merged a partition: up to ``end``, which ``batch`` ended at, at the time ``ms``."""
@@ -79,7 +84,8 @@ def plan_layout(
         is_mirror: The offsets are Kafka's, so an offset that is used again has the same record.
         lacks_restore: The log is from before a restore, which has removed its records beyond the merged ones.
     """
-    rows = sorted({(row.batch, row.offset): row for row in stored}.values(), key=lambda row: (row.offset, row.segment))
+    distinct = {(row.batch, row.offset, row.is_marker): row for row in stored}
+    rows = sorted(distinct.values(), key=lambda row: (row.offset, row.is_marker, row.segment))
     shifts: dict[str, int] = {}
     dropped: set[str] = set()
     ends = {offsets.stop: uuid.uuid4().hex} if not rows or rows[-1].offset + 1 < offsets.stop else {}
@@ -110,7 +116,7 @@ def _find_lost_ends(
     partition: int, tokens: Iterable[ControlRow], rows: Sequence[ControlRow], limit: int
 ) -> dict[int, str]:
     """Return the bounds of the merged loads without a batch row, so that a revert of one takes no other's records."""
-    known = {row.batch for row in rows}
+    known = {row.batch for row in rows if not row.is_marker}
     spans = {row.batch: row.content.get("offsets", {}).get(str(partition)) for row in tokens if row.batch not in known}
     lost = {batch: span for batch, span in spans.items() if span and span[0] < span[1] <= limit}
     return {first: uuid.uuid4().hex for first, _ in lost.values()} | {end: batch for batch, (_, end) in lost.items()}
@@ -119,21 +125,22 @@ def _find_lost_ends(
 def _fill_gaps(
     partition: int, rows: Sequence[ControlRow], ends: Mapping[int, str], *, start: int, now: int
 ) -> list[ControlRow]:
-    """Add a batch with the given id for each of the ``ends`` at which none of the rows ends."""
+    """Add a batch with the given id for each of the ``ends`` at which no batch ends. A marker lends its id."""
     by_end: dict[int, list[ControlRow]] = {}
     for row in rows:
         by_end.setdefault(row.offset + 1, []).append(row)
     filled: list[ControlRow] = []
     for end in sorted({*by_end, *(end for end in ends if end > start)}):
-        if end in by_end:
-            filled += by_end[end]
-            continue
+        stored = by_end.get(end, [])
         first = filled[-1].offset + 1 if filled else start
-        segment = filled[-1].segment if filled else min([start, *(row.segment for row in rows)])
-        epoch = filled[-1].epoch if filled else 0
-        # The batch claims every offset, so a revert that needs its records notices the ones that are lost.
-        values: list[Any] = [*build_batch_row(partition, segment, end - 1, epoch, end - first, ends[end]), now]
-        filled.append(ControlRow(*values))
+        if first < end and all(row.is_marker for row in stored):
+            segment = filled[-1].segment if filled else min([start, *(row.segment for row in rows)])
+            epoch = filled[-1].epoch if filled else 0
+            batch = stored[0].batch if stored else ends[end]
+            # The batch claims every offset, so a revert that needs its records notices the ones that are lost.
+            values: list[Any] = [*build_batch_row(partition, segment, end - 1, epoch, end - first, batch), now]
+            filled.append(ControlRow(*values))
+        filled += stored
     return filled
 
 

@@ -209,6 +209,23 @@ def test_log_from_before_a_restore_does_not_undo_it(shop):
     shop.check_next_run(YESTERDAY)
 
 
+def test_load_at_which_a_restore_ended_survives_the_loss_of_another_file(shop, spark):
+    deliver(shop.template, "5.csv", ["8,80,5,U"])
+    shop.run("run orders")
+    orders = Lake(spark, str(shop.lake)).topic("orders")
+    orders.snapshot("tuesday")
+    deliver(shop.template, "6.csv", ["8,81,6,U"])
+    shop.run("run orders")
+    (shop.template / "in" / "6.csv").unlink()
+    shop.run("restore orders --to tuesday --yes")
+    shop.damage("orders/bronze", "missing-data")
+
+    assert "has not run since its last revert, restore or repair" in shop.run("verify orders --repair --confirm")
+    assert shop.read() == {**TODAY, 8: 80}
+    shop.run("revert orders 5.csv --yes")
+    shop.check_next_run(TODAY)
+
+
 def test_erased_key_stays_out_without_its_list(shop):
     shutil.rmtree(shop.lake / "_lakelog/erased")
     deliver(shop.template, "1.csv", [*FIRST_DAY, "7,70,9,U"])

@@ -22,6 +22,10 @@ POSITIONS_LOST = (
     "a repair could not tell how far the sources were read, so they will deliver again what they still have."
     " First remove any input that was reverted since the last run, or that is older than input which is gone"
 )
+REVERTS_UNKNOWN = (
+    "The topic has not run since its last revert, restore or repair. If the lost files recorded that a table version or"
+    " a Kafka load was reverted, that input stays out now, but a replacement of the topic would load it again."
+)
 
 
 def describe_losses(shortfall: Shortfall, *, has_latest: bool) -> list[str]:
@@ -80,7 +84,11 @@ def _recover_reverted_input(
     reverted = reported.get("reverted", {})
     # A revert may have been undone since an earlier epoch. That risk is worth taking only if sources start over.
     is_current = shortfall.merged is not None and shortfall.merged.log_epoch == reverted.get("epoch")
-    if not reverted or not (shortfall.lacks_positions or is_current):
+    if not (shortfall.lacks_positions or is_current):
+        if shortfall.merged is not None and shortfall.merged.log_epoch:
+            plan.warnings.append(REVERTS_UNKNOWN)
+        return {}
+    if not reverted:
         return {}
     properties = reverted_input.combine_properties(known, reverted["properties"])
     if shortfall.lacks_positions and (names := reverted_input.list_names(properties)):
