@@ -8,6 +8,7 @@ from collections.abc import Iterable, Mapping, Sequence
 from typing import Any, NamedTuple
 
 from lakelog.log.batch_rows import build_batch_row
+from lakelog.model.log_state import REPAIR, RESTORE
 
 
 class ControlRow(NamedTuple):
@@ -70,6 +71,7 @@ def plan_layout(
     epoch: int,
     now: int,
     tokens: Iterable[ControlRow] = (),
+    commits: Sequence[Mapping[str, Any]] = (),
     is_mirror: bool = False,
     lacks_restore: bool = False,
 ) -> Layout:
@@ -81,6 +83,7 @@ def plan_layout(
         merged: The progress of the latest table, if that stands in for lost records.
         epoch: The epoch that the repair starts.
         tokens: The tokens and ledger entries, which show where some of the lost batches began and ended.
+        commits: The metadata of the log's commits, newest first. It shows where a load without a token began.
         is_mirror: The offsets are Kafka's, so an offset that is used again has the same record.
         lacks_restore: The log is from before a restore, which has removed its records beyond the merged ones.
     """
@@ -108,7 +111,8 @@ def plan_layout(
             ends |= {row.offset + 1: uuid.uuid4().hex for row in rows if row.first < merged.end <= row.offset}
             rows = [row for row in rows if not row.first < merged.end <= row.offset + 1]
             ends[merged.end] = merged.batch or uuid.uuid4().hex
-    ends = {row.first: uuid.uuid4().hex for row in rows} | ends
+    firsts = [*(row.first for row in rows), *_find_lost_firsts(partition, commits, rows, ends)]
+    ends = {first: uuid.uuid4().hex for first in firsts} | ends
     return Layout(_fill_gaps(partition, rows, ends, start=offsets.start, now=now), shifts, dropped)
 
 
@@ -120,6 +124,22 @@ def _find_lost_ends(
     spans = {row.batch: row.content.get("offsets", {}).get(str(partition)) for row in tokens if row.batch not in known}
     lost = {batch: span for batch, span in spans.items() if span and span[0] < span[1] <= limit}
     return {first: uuid.uuid4().hex for first, _ in lost.values()} | {end: batch for batch, (_, end) in lost.items()}
+
+
+def _find_lost_firsts(
+    partition: int, commits: Sequence[Mapping[str, Any]], rows: Sequence[ControlRow], ends: Mapping[int, str]
+) -> list[int]:
+    """Return the first offsets of the loads that lend their id to a gap, which may have had earlier loads too."""
+    named = {*ends.items(), *((row.offset + 1, row.batch) for row in rows if row.is_marker)}
+    firsts = []
+    first = 0
+    for commit in reversed(commits):
+        end = commit.get("ends", {}).get(str(partition), first)
+        if first < end and (end, commit.get("batch")) in named:
+            firsts.append(first)
+        # A clean may report an end that a concurrent append has passed.
+        first = end if commit.get("lakelog") in (RESTORE, REPAIR) else max(first, end)
+    return [first for first in firsts if not any(row.first < first <= row.offset for row in rows)]
 
 
 def _fill_gaps(

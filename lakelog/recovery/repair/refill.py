@@ -154,6 +154,7 @@ def refill(log: TopicLog, shortfall: Shortfall, properties: Mapping[str, str], *
     counted = records.groupBy("partition", "batch").agg(F.count("*").alias("records"), F.max("offset").alias("last"))
     counts = counted.collect()
     merged_ms = 0 if merged is None else read_last_merge_time(log.spark, log.silver, merged.version) or now
+    commits = [] if shortfall.version is None else list(map(get_metadata, open_log(log).history(FULL_HISTORY_LIMIT)))
     layouts = {
         index: plan_layout(
             index,
@@ -165,6 +166,7 @@ def refill(log: TopicLog, shortfall: Shortfall, properties: Mapping[str, str], *
             epoch=epoch,
             now=now,
             tokens=(row for row in control if row.partition == TOKEN_PARTITION and row.segment >= 0),
+            commits=commits,
             is_mirror=state.mirror is not None,
             lacks_restore=shortfall.lacks_commits and merged is not None and merged.restore_epoch > state.epoch,
         )

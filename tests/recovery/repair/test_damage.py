@@ -226,6 +226,31 @@ def test_load_at_which_a_restore_ended_survives_the_loss_of_another_file(shop, s
     shop.check_next_run(TODAY)
 
 
+@pytest.mark.filterwarnings("ignore::lakelog.LakelogWarning")
+@pytest.mark.parametrize("restores", [False, True])
+def test_revert_after_a_repair_keeps_the_lost_loads_before_it(lake, spark, restores):
+    topic = lake.create_topic("orders", key="id INT", value="amount INT", settings={"publish.table": True})
+
+    def load(key: int) -> str:
+        batch = topic.append(spark.createDataFrame([(key, 10 * key)], "id INT, amount INT")).batch
+        topic.merge()
+        return batch
+
+    load(1)
+    bad = load(2)
+    if restores:
+        topic.snapshot("tuesday")
+        load(9)
+        topic.restore("tuesday", publish=True)
+        load(3)
+    shutil.rmtree(Path(lake.root) / "orders/bronze/partition=0/segment=0")
+
+    lake.repair("orders", confirm=True)
+    lake.topic("orders").revert(bad, publish=True)
+    rows = spark.read.format("delta").load(f"{lake.root}/orders/published").collect()
+    assert sorted(row.id for row in rows) == ([1, 3] if restores else [1])
+
+
 def test_erased_key_stays_out_without_its_list(shop):
     shutil.rmtree(shop.lake / "_lakelog/erased")
     deliver(shop.template, "1.csv", [*FIRST_DAY, "7,70,9,U"])
