@@ -32,7 +32,7 @@ def describe_losses(shortfall: Shortfall, *, has_latest: bool) -> list[str]:
     """Say what a refill cannot bring back."""
     losses = [
         "of the records that the log lacks, the superseded and the unmerged ones are lost, so their history is gone"
-        " and their loads may no longer be reverted"
+        " and their loads may no longer be reverted, or only together under the id of the last"
         if has_latest
         else "the latest table is damaged too, so the records that the log lacks are lost unless they are published"
     ]
