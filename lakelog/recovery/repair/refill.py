@@ -43,7 +43,7 @@ from lakelog.storage.lock import table_lock
 from lakelog.storage.salvage.fsck import Loss
 
 if TYPE_CHECKING:
-    from pyspark.sql import DataFrame
+    from pyspark.sql import DataFrame, Row
 
 CONTROL_DDL = (
     "partition INT, segment BIGINT, offset BIGINT, tombstone BOOLEAN, epoch INT, batch STRING, control STRING,"
@@ -146,15 +146,16 @@ def refill(log: TopicLog, shortfall: Shortfall, properties: Mapping[str, str], *
     Cost: a join of both tables, and a rewrite of the log.
     """
     control = _read_control_rows(log, shortfall.version)
-    states = _find_states(log, shortfall, control)
+    commits = [] if shortfall.version is None else open_log(log).history(FULL_HISTORY_LIMIT)
+    states = _find_states(log, control, commits if shortfall.losses else [])
     merged = shortfall.merged if shortfall.merged and _is_on_history(shortfall.merged, states) else None
     erasures = erased.read_erasures(log.spark, log.root, log.uuid)
-    epoch = 1 + max([_find_highest_epoch(log, shortfall, states), *(erasure.epoch for erasure in erasures)])
+    epoch = 1 + max([_find_highest_epoch(log, shortfall, states, commits), *(erasure.epoch for erasure in erasures)])
     records = _read_records(log, shortfall.version)
     counted = records.groupBy("partition", "batch").agg(F.count("*").alias("records"), F.max("offset").alias("last"))
     counts = counted.collect()
     merged_ms = 0 if merged is None else read_last_merge_time(log.spark, log.silver, merged.version) or now
-    commits = [] if shortfall.version is None else list(map(get_metadata, open_log(log).history(FULL_HISTORY_LIMIT)))
+    commit_metadata = [get_metadata(commit) for commit in commits]
     layouts = {
         index: plan_layout(
             index,
@@ -166,7 +167,7 @@ def refill(log: TopicLog, shortfall: Shortfall, properties: Mapping[str, str], *
             epoch=epoch,
             now=now,
             tokens=(row for row in control if row.partition == TOKEN_PARTITION and row.segment >= 0),
-            commits=commits,
+            commits=commit_metadata,
             is_mirror=state.mirror is not None,
             lacks_restore=shortfall.lacks_commits and merged is not None and merged.restore_epoch > state.epoch,
         )
@@ -226,13 +227,12 @@ def _read_records(log: TopicLog, version: int | None) -> DataFrame:
     return rows.withColumn("value", widen_column(F.col("value"), rows.schema["value"].dataType, log.types.value))
 
 
-def _find_states(log: TopicLog, shortfall: Shortfall, control: Sequence[ControlRow]) -> dict[int, PartitionState]:
+def _find_states(log: TopicLog, control: Sequence[ControlRow], commits: Sequence[Row]) -> dict[int, PartitionState]:
     """Return each partition's newest surviving state. Its intent stays only if no later state can have ended it."""
     states = {index: PartitionState.first(index, log.uuid) for index in range(log.partitions)}
     for row in sorted(control, key=lambda row: -row.offset):
         if row.partition >= 0 and row.segment == STATE_SEGMENT and row.content["type"] == "state":
             states[row.partition] = PartitionState.from_row(row.partition, row.epoch, row.batch, row.control)
-    commits = open_log(log).history(FULL_HISTORY_LIMIT) if shortfall.losses else []
     index, batch = next(filter(None, (get_metadata(commit).get("state") for commit in commits)), (0, None))
     intent = states[index].intent if states[index].batch == batch else None
     if intent is not None and intent.operation == RESTORE:
@@ -252,9 +252,11 @@ def _is_on_history(merged: Progress, states: Mapping[int, PartitionState]) -> bo
     )
 
 
-def _find_highest_epoch(log: TopicLog, shortfall: Shortfall, states: Mapping[int, PartitionState]) -> int:
+def _find_highest_epoch(
+    log: TopicLog, shortfall: Shortfall, states: Mapping[int, PartitionState], commits: Sequence[Row]
+) -> int:
     return max(
-        0 if shortfall.version is None else find_max_epoch(open_log(log).history(FULL_HISTORY_LIMIT)),
+        find_max_epoch(commits),
         0 if shortfall.merged is None else shortfall.merged.log_epoch,
         *(state.epoch for state in states.values()),
         *(entry.id.epoch for entry in snapshot_registry.read_entries(log.spark, log.root, log.uuid)),
