@@ -60,3 +60,8 @@ HISTORY = Target(
 )
 TARGETS = (CURRENT, HISTORY)
 TABLE_SETTINGS = tuple(target.setting for target in TARGETS)
+
+
+def follows_name(setting: str) -> bool:
+    """Return whether a value of a target's setting gives another table for a topic with another name."""
+    return setting == "true" or "{topic}" in setting

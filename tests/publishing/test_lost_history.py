@@ -67,6 +67,24 @@ def test_replacement_of_an_overwritten_dump_needs_a_confirmation(spark, cli):
 
 
 @pytest.mark.long
+def test_replacement_of_a_copy_keeps_the_history_table_that_it_took_over(spark, cli):
+    deliver("plans_2024-01-01.csv", "1,free", header="id,plan")
+    run(cli, f"{DUMPS} --history")
+    run(cli, "run --all")
+    run(cli, "topic copy plans tiers --take-published")
+    project = Path("lakelog.toml")
+    project.write_text(project.read_text().replace("[topics.plans]", "[topics.tiers]"))
+    run(cli, "topic delete plans --yes")
+
+    deliver("plans_2024-01-02.csv", "1,pro", header="id,plan")
+    run(cli, f"{DUMPS.replace('plans', 'tiers')} --history --replace --yes --confirm")
+    run(cli, "run --all")
+
+    assert read_plans() == ["free", "pro"]
+    assert not Path("lake/tiers/history").exists()
+
+
+@pytest.mark.long
 def test_topic_with_only_the_view_gets_warnings(spark, cli):
     header = "id,plan,since"
     deliver("plans_2024-01-01.csv", "1,free,2023-01-01", "2,free,2023-01-01", "3,free,2023-01-01", header=header)

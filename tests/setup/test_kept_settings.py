@@ -7,6 +7,8 @@ import pytest
 
 from lakelog import Lake
 from lakelog.api.operations.topics.inheritance import Inheritance
+from lakelog.model.targets import TABLE_SETTINGS
+from lakelog.model.topic_properties import COPIED
 from lakelog.setup.init import Choices
 from lakelog.setup.kept_settings import keep_settings, record_given
 from lakelog.setup.topic_setup import SetupRequest
@@ -30,6 +32,10 @@ DERIVED = {"key": "id BIGINT", "value": "price DECIMAL(18,2), name STRING, title
     [
         ("publish.table", "/report", True, True, "/report"),
         ("publish.table", "true", "./report", True, "./report"),
+        ("publish.history.table", "/periods", True, None, "/periods"),
+        ("publish.history.table", "/periods", "./periods", None, "./periods"),
+        ("publish.history.table", "/periods", False, None, False),
+        ("publish.history.table", "false", True, None, True),
         ("input.hazards", "warn", "fail", "fail", "warn"),
         ("input.hazards", "fail", "fail", "fail_except_missing", "fail_except_missing"),
         ("input.hazards", "warn", "fail_except_missing", "fail_except_missing", "warn"),
@@ -55,6 +61,23 @@ def test_setting(name, stored, declared, derived, expected):
     assert (kept.stored | kept.section["settings"]).get(name) == expected
     given = keep_settings(replace(REQUEST, settings={name: "given"}), DERIVED, declare(declared), old)
     assert given.section["settings"][name] == "given"
+
+
+@pytest.mark.parametrize("name", TABLE_SETTINGS)
+@pytest.mark.parametrize(
+    ("stored", "declared", "is_copy", "expected"),
+    [
+        ("/gold/sales", True, True, "/gold/sales"),
+        ("/gold/sales", "/gold/{topic}", True, "/gold/sales"),
+        ("/gold/sales", "/gold/{topic}", False, "/gold/{topic}"),
+        ("/gold/{topic}", "/marts/{topic}", True, "/marts/{topic}"),
+        ("/gold/sales", "/marts/sales", True, "/marts/sales"),
+    ],
+)
+def test_a_table_that_a_copy_has_taken_over_stays(name, stored, declared, is_copy, expected):
+    old = Inheritance(settings={name: stored}, properties={COPIED: "{}"} if is_copy else {})
+    derived = DERIVED | {"settings": {"publish.table": True}}
+    assert keep_settings(REQUEST, derived, {"settings": {name: declared}}, old).section["settings"][name] == expected
 
 
 @pytest.mark.parametrize(

@@ -23,7 +23,7 @@ from lakelog.model.hints import cli_hint, copy_hint, rebuild_hint
 from lakelog.model.names import TableRef, check_topic_name
 from lakelog.model.ordering import OrderingRule
 from lakelog.model.records import Types, format_ddl, list_flat_columns
-from lakelog.model.targets import TARGETS, Target
+from lakelog.model.targets import TARGETS, Target, follows_name
 from lakelog.model.warning import log_warning
 from lakelog.model.widening import add_fields, advise_on_views, order_fields, plan_type_changes
 from lakelog.publishing import target
@@ -154,10 +154,6 @@ def _plan_update(lake: BaseLake, name: str, declared: TopicDeclaration, defaults
 
 def _find_inherited_table(context: TopicContext, kind: Target, declared: str) -> TableRef | None:
     """Return a copy's published table, if a declared value that depends on the topic's name would abandon it."""
-
-    def follows_name(setting: str) -> bool:
-        return setting == "true" or "{topic}" in setting
-
     stored = context.settings.get(kind.setting, "")
     if COPIED not in context.properties or not follows_name(declared) or follows_name(stored):
         return None
