@@ -15,7 +15,7 @@ from lakelog.model.mapping import find_references
 from lakelog.model.names import quote_literal
 from lakelog.model.targets import TABLE_SETTINGS, follows_name
 from lakelog.model.toml_tables import flatten_table
-from lakelog.model.topic_properties import COPIED, GIVEN_HAZARDS
+from lakelog.model.topic_properties import GIVEN_HAZARDS
 from lakelog.publishing import target
 from lakelog.setup.init import NONE
 from lakelog.setup.topic_setup import SetupRequest
@@ -53,7 +53,7 @@ def keep_settings(
             value is the user's. Its own ``fail`` is relaxed if the files have come to differ in their columns.
     """
     declared = {name: _join(value) for name, value in flatten_table(existing.get("settings", {}))}
-    earlier = combine_settings(declared, old.settings, is_copy=COPIED in old.properties)
+    earlier = combine_settings(declared, old)
     for name, start in STARTING_POINTS.items():
         initial = (start, topic_defaults.HAZARDS_WITH_GAPS) if name == HAZARD_POLICY else (start,)
         if format_setting(declared.get(name)) in initial and old.settings.get(name, start) != start:
@@ -96,18 +96,18 @@ def keep_settings(
     return Kept(section, stored)
 
 
-def combine_settings(declared: Mapping[str, Any], stored: Mapping[str, str], *, is_copy: bool) -> dict[str, Any]:
+def combine_settings(declared: Mapping[str, Any], old: Inheritance) -> dict[str, Any]:
     """Combine a section's settings with those of its topic. The section wins, unless it would abandon a table.
 
     A published table that the topic names stays if the section only has the ``true`` of a setup. The table that a copy
     has taken over also stays if the section's value contains ``{topic}``, as it does in ``apply``.
     """
-    combined = {**stored, **declared}
+    combined = {**old.settings, **declared}
     for name in TABLE_SETTINGS:
-        stored_table = stored.get(name, "")
+        stored_table = old.settings.get(name, "")
         declared_table = format_setting(declared.get(name, ""))
         is_named = target.is_enabled(stored_table) and not follows_name(stored_table)
-        if is_named and (declared_table == "true" or (is_copy and follows_name(declared_table))):
+        if is_named and (declared_table == "true" or (old.is_copy and follows_name(declared_table))):
             combined[name] = stored_table
     return combined
 

@@ -33,6 +33,7 @@ from lakelog.model.records import Types
 from lakelog.model.targets import HISTORY, TARGETS
 from lakelog.model.text import format_count
 from lakelog.model.topic_properties import (
+    COPIED,
     FORMER_COLUMNS,
     PREDECESSORS,
     RELOADING,
@@ -61,6 +62,13 @@ def has_topic(lake: BaseLake, topic: str) -> bool:
     """Return whether a topic exists and is not halfway through a replacement, in a lake that may not exist yet."""
     is_listed = lake._context.is_lake() and topic in lake.topics()
     return is_listed and inheritance.find_interrupted(lake._context, topic) is None
+
+
+def describe_earlier(lake: BaseLake, topic: str) -> Inheritance:
+    """Return all that a topic has, or what an interrupted replacement has saved of it. It is empty for a new name."""
+    if has_topic(lake, topic):
+        return _describe(lake.topic(topic))
+    return inheritance.find_interrupted(lake._context, topic) or Inheritance()
 
 
 class Replacement:
@@ -272,7 +280,14 @@ class Replacement:
 
 def _describe(topic: Topic) -> Inheritance:
     context = topic._context
-    return Inheritance(topic.uuid, topic.partitions, context.settings, context.comments, context.properties)
+    return Inheritance(
+        uuid=topic.uuid,
+        partitions=topic.partitions,
+        settings=context.settings,
+        comments=context.comments,
+        properties=context.properties,
+        is_copy=COPIED in context.properties,
+    )
 
 
 def _describe_erased_keys(topic: Topic, properties: Mapping[str, str]) -> str | None:

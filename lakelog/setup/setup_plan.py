@@ -22,11 +22,10 @@ from lakelog.model.dependencies import Dependencies
 from lakelog.model.results.previews import TransformPreview
 from lakelog.model.toml_tables import flatten_table
 from lakelog.model.topic_defaults import choose_for_history
-from lakelog.model.topic_properties import COPIED
 from lakelog.setup import history_setup, kept_options, kept_settings, lookups, source_flag
 from lakelog.setup.init import split_names
 from lakelog.setup.preview import preview_transform
-from lakelog.setup.replacement import Replacement, has_topic
+from lakelog.setup.replacement import Replacement, describe_earlier
 from lakelog.setup.topic_setup import Dialog, SetupRequest, derive_section
 from lakelog.sources.configured import parse_source
 from lakelog.sources.locations import correct_kind
@@ -263,9 +262,8 @@ def _add_earlier_settings(request: SetupRequest, store: Store) -> SetupRequest:
     earlier = dict(flatten_table(store.existing.get("settings", {})))
     has_history = request.history or history_setup.needs_tracked_columns(request.settings)
     are_needed = request.start_over or (store.has_session and (has_history or soft_deletes.SETTING in request.settings))
-    if are_needed and has_topic(store.open_lake(), request.topic):
-        context = store.open_lake().topic(request.topic)._context
-        earlier = kept_settings.combine_settings(earlier, context.settings, is_copy=COPIED in context.properties)
+    if are_needed:
+        earlier = kept_settings.combine_settings(earlier, describe_earlier(store.open_lake(), request.topic))
     if request.infers_flag_type is None:
         settings, is_open = source_flag.recall_type(request.settings, earlier)
         request = replace(request, settings=settings, infers_flag_type=is_open)

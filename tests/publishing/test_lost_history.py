@@ -1,5 +1,6 @@
 """No command loses history in silence."""
 
+import re
 import shutil
 from dataclasses import replace
 from pathlib import Path
@@ -9,10 +10,13 @@ import pytest
 from deltalake import DeltaTable, write_deltalake
 
 from lakelog import Damaged, Lake, LakelogWarning, Refused
+from lakelog.api.binding.lake_table import LakeTable
 from lakelog.errors import InvalidConfig
 from lakelog.model.log_state import TRUNCATE, Intent, PartitionState
+from lakelog.setup.draft import ConfigDraft
 from tests.job.catalogs import create_schema
 from tests.job.incidents import deliver
+from tests.job.kills import Killed, die_after
 from tests.platforms.connect_server import connect_to
 from tests.printed import run_printed
 from tests.publishing.histories import append_changes, create_published_plans, list_periods, publish_changes
@@ -67,21 +71,61 @@ def test_replacement_of_an_overwritten_dump_needs_a_confirmation(spark, cli):
 
 
 @pytest.mark.long
-def test_replacement_of_a_copy_keeps_the_history_table_that_it_took_over(spark, cli):
+@pytest.mark.parametrize(("declared", "is_killed"), [("true", False), ("true", True), ('"./periods/{topic}"', True)])
+def test_replacement_of_a_copy_keeps_the_history_table_that_it_took_over(spark, cli, declared, is_killed):
     deliver("plans_2024-01-01.csv", "1,free", header="id,plan")
     run(cli, f"{DUMPS} --history")
     run(cli, "run --all")
     run(cli, "topic copy plans tiers --take-published")
     project = Path("lakelog.toml")
-    project.write_text(project.read_text().replace("[topics.plans]", "[topics.tiers]"))
+    renamed = project.read_text().replace("[topics.plans]", "[topics.tiers]")
+    edited, count = re.subn(r'(?<=publish.history.table)("? = )true', rf"\1{declared}", renamed)
+    assert count == 1
+    project.write_text(edited)
     run(cli, "topic delete plans --yes")
 
     deliver("plans_2024-01-02.csv", "1,pro", header="id,plan")
-    run(cli, f"{DUMPS.replace('plans', 'tiers')} --history --replace --yes --confirm")
+    replacement = f"{DUMPS.replace('plans', 'tiers')} --history --replace --yes --confirm"
+    if is_killed:
+        with pytest.MonkeyPatch.context() as patch:
+            patch.setattr(ConfigDraft, "write", die_after(ConfigDraft.write, 0))
+            with pytest.raises(Killed):
+                cli(replacement)
+    run(cli, replacement)
     run(cli, "run --all")
 
     assert read_plans() == ["free", "pro"]
     assert not Path("lake/tiers/history").exists()
+    assert not Path("periods").exists()
+
+
+@pytest.mark.long
+def test_interrupted_replacement_keeps_a_named_history_table_over_connect_in_a_catalog(spark):
+    def append(key, revision, operation):
+        rows = pyarrow.table({"id": [key], "rev": [revision], "op": [operation]})
+        write_deltalake("bronze", rows, mode="append")
+
+    choices = {"key_columns": "id", "order_by": "rev", "delete_when": "op = 'D'", "removed_rows": "ignore"}
+    choices |= {"history": True, "soft_delete": "is_deleted"}
+    with create_schema(spark) as schema, connect_to(spark) as client:
+        lake = Lake(client, schema)
+        named = {"publish.history.table": f"{schema}.periods"}
+        append(1, 1, "U")
+        lake.run(lake.init("plans", "./bronze", **choices, settings=named))
+        append(1, 2, "D")
+        append(2, 3, "U")
+
+        choices |= {"replace": True, "yes": True, "confirm": True}
+        with pytest.MonkeyPatch.context() as patch:
+            patch.setattr(LakeTable, "register_topic", die_after(LakeTable.register_topic, 0))
+            with pytest.warns(LakelogWarning), pytest.raises(Killed):
+                lake.init("plans", "./bronze", **choices)
+        lake.run(lake.init("plans", "./bronze", **choices))
+
+        assert lake.topic("plans").config.text("publish.history.table") == f"{schema}.periods"
+        assert {row.id for row in client.table(f"{schema}.periods").collect()} == {1, 2}
+        published = client.table(f"{schema}.plans_published").select("id", "is_deleted").collect()
+        assert sorted(map(tuple, published)) == [(1, True), (2, False)]
 
 
 @pytest.mark.long

@@ -8,7 +8,6 @@ import pytest
 from lakelog import Lake
 from lakelog.api.operations.topics.inheritance import Inheritance
 from lakelog.model.targets import TABLE_SETTINGS
-from lakelog.model.topic_properties import COPIED
 from lakelog.setup.init import Choices
 from lakelog.setup.kept_settings import keep_settings, record_given
 from lakelog.setup.topic_setup import SetupRequest
@@ -75,7 +74,7 @@ def test_setting(name, stored, declared, derived, expected):
     ],
 )
 def test_a_table_that_a_copy_has_taken_over_stays(name, stored, declared, is_copy, expected):
-    old = Inheritance(settings={name: stored}, properties={COPIED: "{}"} if is_copy else {})
+    old = Inheritance(settings={name: stored}, is_copy=is_copy)
     derived = DERIVED | {"settings": {"publish.table": True}}
     assert keep_settings(REQUEST, derived, {"settings": {name: declared}}, old).section["settings"][name] == expected
 

@@ -26,6 +26,7 @@ class Inheritance:
 
     Attributes:
         properties: Properties of the log, such as its pause and its claim to the published table.
+        is_copy: The topic is a copy, and may have taken over tables that have another topic's name.
     """
 
     uuid: str = ""
@@ -33,6 +34,7 @@ class Inheritance:
     settings: Mapping[str, str] = field(default_factory=dict)
     comments: Mapping[str, str] = field(default_factory=dict)
     properties: Mapping[str, str] = field(default_factory=dict)
+    is_copy: bool = False
 
 
 def read(context: LakeContext, name: str) -> Inheritance | None:
