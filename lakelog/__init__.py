@@ -130,7 +130,7 @@ _HOMES = {
     "local_session": "storage.session",
     "types_like": "ingest.inputs.inference",
 }
-__version__ = "0.9.0"
+__version__ = "0.10.0"
 __all__ = [
     "Adopted",
     "Appended",
