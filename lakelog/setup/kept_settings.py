@@ -90,6 +90,8 @@ def keep_settings(
         section.setdefault("partitions", partitions)
     if "compare" in existing:
         section["compare"] = existing["compare"]
+    # A table that the request moves is no longer one that the new topic has to keep.
+    outdated += [name for name in TABLE_SETTINGS if name in request.settings]
     stored = {name: text for name, text in old.settings.items() if name not in outdated}
     if aliases:
         stored[ALIASES] = format_aliases(aliases)

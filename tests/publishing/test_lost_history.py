@@ -70,9 +70,8 @@ def test_replacement_of_an_overwritten_dump_needs_a_confirmation(spark, cli):
     assert "2 periods" in run(cli, f"{DUMPS} --history --replace --yes", code=4).err
 
 
-@pytest.mark.long
-@pytest.mark.parametrize(("declared", "is_killed"), [("true", False), ("true", True), ('"./periods/{topic}"', True)])
-def test_replacement_of_a_copy_keeps_the_history_table_that_it_took_over(spark, cli, declared, is_killed):
+def hand_over_to_copy(cli, declared="true"):
+    """Let the copy `tiers` take over both tables of `plans`, deliver a change, and return the copy's replacement."""
     deliver("plans_2024-01-01.csv", "1,free", header="id,plan")
     run(cli, f"{DUMPS} --history")
     run(cli, "run --all")
@@ -85,18 +84,83 @@ def test_replacement_of_a_copy_keeps_the_history_table_that_it_took_over(spark, 
     run(cli, "topic delete plans --yes")
 
     deliver("plans_2024-01-02.csv", "1,pro", header="id,plan")
-    replacement = f"{DUMPS.replace('plans', 'tiers')} --history --replace --yes --confirm"
+    return f"{DUMPS.replace('plans', 'tiers')} --history --replace --yes --confirm"
+
+
+def kill_before_saving(cli, command):
+    with pytest.MonkeyPatch.context() as patch:
+        patch.setattr(ConfigDraft, "write", die_after(ConfigDraft.write, 0))
+        with pytest.raises(Killed):
+            cli(command)
+
+
+@pytest.mark.long
+@pytest.mark.parametrize(("declared", "is_killed"), [("true", False), ("true", True), ('"./periods/{topic}"', True)])
+def test_replacement_of_a_copy_keeps_the_history_table_that_it_took_over(spark, cli, declared, is_killed):
+    replacement = hand_over_to_copy(cli, declared)
     if is_killed:
-        with pytest.MonkeyPatch.context() as patch:
-            patch.setattr(ConfigDraft, "write", die_after(ConfigDraft.write, 0))
-            with pytest.raises(Killed):
-                cli(replacement)
+        kill_before_saving(cli, replacement)
+        assert "Repeat the init with --replace" in run(cli, "apply", code=2).err
     run(cli, replacement)
     run(cli, "run --all")
 
     assert read_plans() == ["free", "pro"]
     assert not Path("lake/tiers/history").exists()
     assert not Path("periods").exists()
+
+
+@pytest.mark.long
+def test_apply_completes_the_replacement_of_a_copy_only_if_it_keeps_the_tables(spark, cli):
+    kill_before_saving(cli, hand_over_to_copy(cli))
+    said = run(cli, "apply", code=2).err
+
+    advised = dict(re.findall(r'"(publish[\w.]+)" = ("[^"]+")', said))
+    assert list(advised) == ["publish.table", "publish.history.table"]
+    project = Path("lakelog.toml")
+    for setting, value in advised.items():
+        project.write_text(project.read_text().replace(f'"{setting}" = true', f'"{setting}" = {value}'))
+    run(cli, "apply")
+    run(cli, "apply")
+    run(cli, "run --all")
+
+    assert read_plans() == ["free", "pro"]
+    assert DeltaTable("lake/plans/published").to_pyarrow_table()["plan"].to_pylist() == ["pro"]
+    assert not Path("lake/tiers/published").exists() and not Path("lake/tiers/history").exists()
+
+
+@pytest.mark.long
+def test_replacement_of_a_copy_moves_a_table_on_request(spark, cli):
+    run(cli, f"{hand_over_to_copy(cli)} --set publish.table=true")
+    run(cli, "run --all")
+
+    assert DeltaTable("lake/tiers/published").to_pyarrow_table()["plan"].to_pylist() == ["pro"]
+    assert read_plans() == ["free", "pro"]
+
+
+@pytest.mark.long
+def test_apply_keeps_the_table_of_an_interrupted_copy_over_connect_in_a_catalog(spark):
+    deliver("plans_1.csv", "1,free", header="id,plan")
+    with create_schema(spark) as schema, connect_to(spark) as client:
+        lake = Lake(client, schema)
+        lake.run(lake.init("plans", "./in", key_columns="id"))
+        lake.copy_topic("plans", "tiers", take_published=True)
+        deliver("plans_2.csv", "1,pro", header="id,plan")
+        with pytest.MonkeyPatch.context() as patch:
+            patch.setattr(LakeTable, "register_topic", die_after(LakeTable.register_topic, 0))
+            with pytest.warns(LakelogWarning), pytest.raises(Killed):
+                lake.init("tiers", "./in", key_columns="id", replace=True, yes=True)
+
+        settings = {"publish.table": True}
+        section = {"key": "id BIGINT", "value": "plan STRING", "sources": ["./in"], "settings": settings}
+        project = {"topics": {"tiers": section}}
+        advice = f'replace=True, or declare "publish.table" = "{schema}.plans_published"'
+        with pytest.raises(InvalidConfig, match=re.escape(advice)):
+            lake.apply(project)
+        settings["publish.table"] = f"{schema}.plans_published"
+        lake.apply(project)
+        lake.run(project)
+
+        assert [row.plan for row in client.table(f"{schema}.plans_published").collect()] == ["pro"]
 
 
 @pytest.mark.long

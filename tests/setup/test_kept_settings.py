@@ -77,6 +77,8 @@ def test_a_table_that_a_copy_has_taken_over_stays(name, stored, declared, is_cop
     old = Inheritance(settings={name: stored}, is_copy=is_copy)
     derived = DERIVED | {"settings": {"publish.table": True}}
     assert keep_settings(REQUEST, derived, {"settings": {name: declared}}, old).section["settings"][name] == expected
+    moved = keep_settings(replace(REQUEST, settings={name: True}), derived, {"settings": {name: declared}}, old)
+    assert (moved.section["settings"][name], moved.stored) == (True, {})
 
 
 @pytest.mark.parametrize(

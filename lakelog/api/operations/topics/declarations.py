@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import json
 from collections.abc import Mapping
 from dataclasses import dataclass, field
 from typing import TYPE_CHECKING
@@ -19,11 +20,11 @@ from lakelog.metadata.progress import read_progress
 from lakelog.model import config, soft_deletes
 from lakelog.model.column_settings import validate_flag
 from lakelog.model.declarations import CREATE, NONE, UPDATE, Applied, TopicChange, TopicDeclaration
-from lakelog.model.hints import cli_hint, copy_hint, rebuild_hint
+from lakelog.model.hints import cli_hint, copy_hint, rebuild_hint, spell_option
 from lakelog.model.names import TableRef, check_topic_name
 from lakelog.model.ordering import OrderingRule
 from lakelog.model.records import Types, format_ddl, list_flat_columns
-from lakelog.model.targets import TARGETS, Target, follows_name
+from lakelog.model.targets import TARGETS, follows_name
 from lakelog.model.warning import log_warning
 from lakelog.model.widening import add_fields, advise_on_views, order_fields, plan_type_changes
 from lakelog.publishing import target
@@ -52,12 +53,15 @@ def apply_declarations(lake: BaseLake, declarations: Mapping[str, TopicDeclarati
     """
     table = LakeTable(lake.spark, lake.root)
     listed = [] if table.properties() is None else lake.topics()
-    existing = [name for name in declarations if name in listed and not find_interrupted(lake._context, name)]
+    interrupted = {name: saved for name in declarations if (saved := find_interrupted(lake._context, name))}
+    existing = [name for name in declarations if name in listed and name not in interrupted]
     defaults = table.defaults()
     plans = []
     errors = {}
     for name, declared in declarations.items():
         try:
+            if name in interrupted:
+                _require_inherited_tables(lake, name, declared, interrupted[name])
             plans.append((_plan_update if name in existing else _plan_creation)(lake, name, declared, defaults))
         except (Invalid, Refused) as error:
             errors[name] = str(error)
@@ -104,11 +108,7 @@ def _plan_update(lake: BaseLake, name: str, declared: TopicDeclaration, defaults
     _require_unchanged(name, "partitions", log.partitions, declared.partitions or log.partitions)
     for setting in [setting for setting in settings if config.SETTINGS[setting].fixed]:
         _require_unchanged(name, setting, log.config.text(setting), settings.pop(setting))
-    kept_tables = {
-        kind.setting: table
-        for kind in TARGETS
-        if (table := _find_inherited_table(context, kind, settings.get(kind.setting, "")))
-    }
+    kept_tables = _find_inherited_tables(lake, name, stored, settings) if COPIED in context.properties else {}
     settings = {setting: text for setting, text in settings.items() if setting not in kept_tables}
     after, changed = config.apply_changes(stored, settings, defaults)
     changes = {setting: {"from": stored.get(setting), "to": text} for setting, text in changed.items()}
@@ -152,15 +152,35 @@ def _plan_update(lake: BaseLake, name: str, declared: TopicDeclaration, defaults
     return _Plan(TopicChange(name, UPDATE if changes else NONE, changes, kept, notes), pending, comments)
 
 
-def _find_inherited_table(context: TopicContext, kind: Target, declared: str) -> TableRef | None:
-    """Return a copy's published table, if a declared value that depends on the topic's name would abandon it."""
-    stored = context.settings.get(kind.setting, "")
-    if COPIED not in context.properties or not follows_name(declared) or follows_name(stored):
-        return None
-    table, wanted = (
-        target.resolve(context.spark, context.root, context.name, text, kind) for text in (stored, declared)
-    )
-    return None if table is None or target.is_same(table, wanted) else table
+def _find_inherited_tables(
+    lake: BaseLake, name: str, stored: Mapping[str, str], declared: Mapping[str, str]
+) -> dict[str, TableRef]:
+    """Return, by setting, a copy's tables that a declared value would abandon because it follows the topic's name."""
+    tables = {}
+    for kind in TARGETS:
+        stored_text = stored.get(kind.setting, "")
+        declared_text = declared.get(kind.setting, "")
+        if follows_name(declared_text) and not follows_name(stored_text):
+            table = target.resolve(lake.spark, lake.root, name, stored_text, kind)
+            wanted = target.resolve(lake.spark, lake.root, name, declared_text, kind)
+            if table is not None and not target.is_same(table, wanted):
+                tables[kind.setting] = table
+    return tables
+
+
+def _require_inherited_tables(lake: BaseLake, name: str, declared: TopicDeclaration, saved: Inheritance) -> None:
+    """Refuse to complete the replacement of a copy with a declaration that would abandon the tables that it took over.
+
+    Keeping them would not be enough: the new topic is no copy, so the next ``apply`` would move them.
+    """
+    tables = _find_inherited_tables(lake, name, saved.settings, config.parse(declared.settings))
+    if saved.is_copy and tables:
+        lines = [f'"{setting}" = {json.dumps(saved.settings[setting], ensure_ascii=False)}' for setting in tables]
+        raise InvalidConfig(
+            "its replacement was interrupted, and these settings would stop it from publishing to"
+            f" {' and '.join(map(str, tables.values()))}, which it took over as a copy. Repeat the init with"
+            f" {spell_option('replace')}, or declare {' and '.join(lines)}."
+        )
 
 
 def _require_unchanged(topic: str, item: str, actual: object, declared: object) -> None:
