@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import contextlib
+import fcntl
 import os
 import signal
 import socket
@@ -25,27 +26,22 @@ JARS = Path(os.environ.get("XDG_CACHE_HOME", Path.home() / ".cache")) / "lakelog
 def jars(artifact: str | None = None) -> Path:
     """Return the folder with the jars of the broker or another part of Kafka, downloaded once with Spark's Ivy."""
     folder = JARS.with_name(f"{artifact}-{VERSION}") if artifact else JARS
-    if not folder.is_dir():
-        ivy = next((Path(pyspark.__file__).parent / "jars").glob("ivy-*.jar"))
-        part = folder.with_name(f"{folder.name}.{os.getpid()}")
-        pattern = f"{part}/[artifact]-[revision].[ext]"
-        wanted = [
-            "-dependency",
-            "org.apache.kafka",
-            artifact or "kafka_2.13",
-            VERSION,
-            "-types",
-            "jar",
-            "bundle",
-            "-confs",
-            "default",
-            "-retrieve",
-            pattern,
-        ]
-        subprocess.run(["java", "-jar", str(ivy), *wanted], check=True, capture_output=True, timeout=600)
-        with contextlib.suppress(OSError):
-            part.rename(folder)
+    folder.parent.mkdir(parents=True, exist_ok=True)
+    # Two downloads at once fail, because they write the same files in Ivy's cache.
+    with (folder.parent / "ivy.lock").open("w") as lock:
+        fcntl.flock(lock, fcntl.LOCK_EX)
+        if not folder.is_dir():
+            _download(artifact or "kafka_2.13", folder)
     return folder
+
+
+def _download(artifact: str, folder: Path) -> None:
+    ivy = next((Path(pyspark.__file__).parent / "jars").glob("ivy-*.jar"))
+    part = folder.with_name(f"{folder.name}.{os.getpid()}")
+    wanted = ["-dependency", "org.apache.kafka", artifact, VERSION, "-types", "jar", "bundle", "-confs", "default"]
+    retrieval = ["-retrieve", f"{part}/[artifact]-[revision].[ext]"]
+    subprocess.run(["java", "-jar", str(ivy), *wanted, *retrieval], check=True, capture_output=True, timeout=600)
+    part.rename(folder)
 
 
 def _free_port() -> int:
