@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import json
 from collections.abc import Mapping
 from dataclasses import dataclass, field
 from typing import TYPE_CHECKING
@@ -25,6 +24,7 @@ from lakelog.model.names import TableRef, check_topic_name
 from lakelog.model.ordering import OrderingRule
 from lakelog.model.records import Types, format_ddl, list_flat_columns
 from lakelog.model.targets import TARGETS, follows_name
+from lakelog.model.toml_text import format_key, format_value
 from lakelog.model.warning import log_warning
 from lakelog.model.widening import add_fields, advise_on_views, order_fields, plan_type_changes
 from lakelog.publishing import target
@@ -173,9 +173,10 @@ def _require_inherited_tables(lake: BaseLake, name: str, declared: TopicDeclarat
 
     Keeping them would not be enough: the new topic is no copy, so the next ``apply`` would move them.
     """
-    tables = _find_inherited_tables(lake, name, saved.settings, config.parse(declared.settings))
-    if saved.is_copy and tables:
-        lines = [f'"{setting}" = {json.dumps(saved.settings[setting], ensure_ascii=False)}' for setting in tables]
+    if not saved.is_copy:
+        return
+    if tables := _find_inherited_tables(lake, name, saved.settings, config.parse(declared.settings)):
+        lines = [f"{format_key(setting)} = {format_value(saved.settings[setting])}" for setting in tables]
         raise InvalidConfig(
             "its replacement was interrupted, and these settings would stop it from publishing to"
             f" {' and '.join(map(str, tables.values()))}, which it took over as a copy. Repeat the init with"
