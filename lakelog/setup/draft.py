@@ -3,8 +3,8 @@
 from __future__ import annotations
 
 import os
-import sys
 import tempfile
+import tomllib
 from collections.abc import Mapping
 from pathlib import Path
 from typing import Any
@@ -13,11 +13,6 @@ from lakelog.errors import NOTHING_WRITTEN, InvalidConfig, NotReady
 from lakelog.job.config.settings import CONFIG_FILE, Settings, find_config_file, get_root_override, load
 from lakelog.model.toml_editing import edit_section, remove_section
 from lakelog.model.toml_text import format_key, format_value
-
-if sys.version_info >= (3, 11):
-    import tomllib
-else:
-    import tomli as tomllib
 
 
 class ConfigDraft:

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import math
 import os
-import sys
+import tomllib
 from collections.abc import Mapping, Sequence
 from pathlib import Path
 from typing import Any
@@ -24,11 +24,6 @@ from lakelog.sources.files.options import FOLDER_OPTIONS
 from lakelog.sources.files.settings import DirectorySettings
 from lakelog.sources.kafka.settings import KafkaSettings
 from lakelog.sources.table.settings import TableSettings
-
-if sys.version_info >= (3, 11):
-    import tomllib
-else:
-    import tomli as tomllib
 
 # The keywords that become settings of the source. Its location and the choices have arguments of their own.
 SOURCE_KEYWORDS: dict[str, SettingType] = {

@@ -1,17 +1,12 @@
 """An option that is given twice is never dropped silently."""
 
-import sys
+import tomllib
 from pathlib import Path
 
 import pytest
 
 from lakelog.job import entry
 from tests.job.idle_lakes import unpack
-
-if sys.version_info >= (3, 11):
-    import tomllib
-else:
-    import tomli as tomllib
 
 INIT = "init sales in --dry-run --key-columns id --order-by none --delete-when none"
 

@@ -42,7 +42,9 @@ def test_json_messages_accept_what_records_accept(shape):
     accepted = 0
     for text, record in zip(VALUES, records, strict=True):
         try:
-            (expected,) = pyarrow.array([convert(DECODER.decode(text))], to_arrow_type(spark_type)).to_pylist()
+            (expected,) = pyarrow.array(
+                [convert(DECODER.decode(text))], to_arrow_type(spark_type, timezone="UTC")
+            ).to_pylist()
         except RecordProblem:
             # Only messages may have a Z on a date, a time of zero without its zeros, or an offset such as +130.
             assert record["problem"] or shape in ("date", "timestamp"), text

@@ -16,6 +16,7 @@ from lakelog.model.spark_functions import F
 from lakelog.storage.error_conditions import has_condition
 from lakelog.storage.file_reader import create_reader
 from lakelog.storage.input_access import can_open_directly, open_directly
+from lakelog.storage.workarounds.arrow_schemas import to_arrow_schema
 
 if TYPE_CHECKING:
     from pyspark.sql import Column, DataFrame, SparkSession
@@ -118,7 +119,6 @@ def _read_footer(uri: str, location: str) -> Footers | None:
 
 def _read_remote_columns(spark: SparkSession, uris: Sequence[str]) -> dict[str, set[str]]:
     """Read each file's schema through Spark, which has the credentials."""
-    from pyspark.sql.pandas.types import to_arrow_schema
 
     columns = {}
     for uri in uris:

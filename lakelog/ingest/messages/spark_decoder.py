@@ -25,6 +25,7 @@ from lakelog.model.origins import ChangeSummary, ServerProgress
 from lakelog.model.records import HEADERS, Types, build_schema, find_timestamp_problem, from_ms
 from lakelog.model.spark_functions import F
 from lakelog.storage import frames, tables
+from lakelog.storage.workarounds.arrow_schemas import to_arrow_schema
 
 if TYPE_CHECKING:
     from pyspark.sql import Column, DataFrame, Row
@@ -57,7 +58,6 @@ def decode_messages(
 
     Cost: One Spark job reads the messages once. The records are kept in memory or on local disk.
     """
-    from pyspark.sql.pandas.types import to_arrow_schema
     from pyspark.sql.types import ArrayType, StringType
 
     settings = options.settings

@@ -41,7 +41,7 @@ from __future__ import annotations
 import contextlib
 import functools
 import os
-import sys
+import tomllib
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field, replace
 from pathlib import Path
@@ -70,11 +70,6 @@ from lakelog.storage.local_spark.startup import build_s3_defaults
 from lakelog.storage.object_store import explain_foreign_commits, explain_spark_only_writes
 from lakelog.storage.schemas import require_unmoved_warehouse
 from lakelog.storage.session import get_launcher_session, local_session
-
-if sys.version_info >= (3, 11):
-    import tomllib
-else:
-    import tomli as tomllib
 
 if TYPE_CHECKING:
     from pyspark.sql import SparkSession

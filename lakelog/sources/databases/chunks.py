@@ -13,6 +13,7 @@ from lakelog.ingest.messages.spark_decoder import ship_decoder
 from lakelog.model.records import HEADERS, build_schema
 from lakelog.model.spark_functions import F
 from lakelog.storage import frames, tables
+from lakelog.storage.workarounds.arrow_schemas import to_arrow_schema
 from lakelog.storage.workarounds.frame_transfer import move_frame
 
 if TYPE_CHECKING:
@@ -33,7 +34,6 @@ class Chunk:
     """
 
     def __init__(self, messages: KafkaRecords, known: Collection[str]) -> None:
-        from pyspark.sql.pandas.types import to_arrow_schema
 
         passed = ("string", "integer", "long", "long", "long", HEADERS, "binary", "binary")
         schema = build_schema(**dict(zip(routing.PASSED_COLUMNS, passed, strict=True)), **routing.ROUTE_COLUMNS)

@@ -21,10 +21,11 @@ from lakelog.model.text import Diagnosis
 from lakelog.storage.versions import build_delta_coordinates, parse_series, require_supported_spark
 from lakelog.storage.workarounds.query_errors import disable_query_error_logging as disable_query_error_logging
 
-JAVA_MAJORS = (17, 21)
+# The first Spark series that supports each release of Java.
+JAVA_SUPPORT = {17: (4, 0), 21: (4, 0), 25: (4, 2)}
 KAFKA_JAR = "org.apache.spark:spark-sql-kafka-0-10_2.13:{version}"
-# The AWS SDK release that each Hadoop release was built with. A later Hadoop gets the last one.
-AWS_SDK_VERSIONS = {"3.4.1": "2.24.6", "3.4.2": "2.29.52"}
+# The AWS SDK release for each Hadoop release. A later Hadoop gets the last one.
+AWS_SDK_VERSIONS = {"3.4.1": "2.24.6", "3.4.2": "2.29.52", "3.5.0": "2.59.7"}
 # hadoop-aws depends on a 640 MB bundle of all AWS services. It needs only these, and the rest serve credentials.
 AWS_SDK_BUNDLE = "software.amazon.awssdk:bundle"
 AWS_SDK_MODULES = ("s3", "s3-transfer-manager", "apache-client", "netty-nio-client", "kms", "sts", "sso", "ssooidc")
@@ -89,27 +90,44 @@ def read_java_version(command: str) -> int | None:
     return int(match[2]) if match[1] == "1" and match[2] else int(match[1])
 
 
+def list_supported_javas() -> list[int]:
+    """List the major versions of Java that the installed PySpark supports, or all of them if there is none."""
+    try:
+        series = parse_series(metadata.version("pyspark"))
+    except metadata.PackageNotFoundError:
+        series = None
+    return [major for major, first in JAVA_SUPPORT.items() if series is None or series >= first]
+
+
 def check_java(environment: Mapping[str, str] = os.environ) -> int:
-    """Check that Spark 4 supports the installed Java, and return its major version.
+    """Check that the installed Spark supports the installed Java, and return Java's major version.
 
     Raises:
-        NotReady: Java is missing, or is not version 17 or 21.
+        NotReady: Java is missing, or Spark does not support its version.
     """
-    remedy = "Install a JDK 17 or 21 (Debian: apt-get install openjdk-17-jre-headless) and set JAVA_HOME to it."
+    supported = list_supported_javas()
+    *older, newest = supported
+    needed = f"Spark needs Java {', '.join(map(str, older))} or {newest}"
+    if newest == max(JAVA_SUPPORT):
+        remedy = (
+            "Install JDK 25.0.3 or a later update (Debian 13: apt-get install openjdk-25-jre-headless),"
+            " and set JAVA_HOME to it."
+        )
+    else:
+        remedy = (
+            "Use JDK 25, after `pip install --upgrade pyspark delta-spark`: it needs Spark 4.2 or later."
+            f" Or set JAVA_HOME to a JDK {newest}."
+        )
     command = find_java(environment)
+    if command is None and environment.get("JAVA_HOME"):
+        raise NotReady(f"{needed}: JAVA_HOME={environment['JAVA_HOME']} has no bin/java.", fix=remedy)
     if command is None:
-        reason = (
-            f"JAVA_HOME={environment['JAVA_HOME']} has no bin/java"
-            if environment.get("JAVA_HOME")
-            else "no java on the PATH"
-        )
-        raise NotReady(f"Spark needs Java 17 or 21: {reason}.", fix=remedy)
+        raise NotReady(f"{needed}: no java on the PATH.", fix=remedy)
     major = read_java_version(command)
-    if major not in JAVA_MAJORS:
-        raise NotReady(
-            f"Spark needs Java 17 or 21, but {command} is {f'version {major}' if major else 'not a working Java'}.",
-            fix=remedy,
-        )
+    if major is None:
+        raise NotReady(f"{needed}, but {command} is not a working Java.", fix=remedy)
+    if major not in supported:
+        raise NotReady(f"{needed}, but {command} is version {major}.", fix=remedy)
     return major
 
 
@@ -228,7 +246,7 @@ def fetch_s3_jars(say: Callable[[str], None]) -> list[Path]:
     hadoop = get_hadoop_version()
     sdk = AWS_SDK_VERSIONS.get(hadoop, [*AWS_SDK_VERSIONS.values()][-1])
     packages = [f"{CONNECTORS['s3a']}:{hadoop}", *(f"software.amazon.awssdk:{name}:{sdk}" for name in AWS_SDK_MODULES)]
-    folder = get_cache_dir() / "jars" / f"hadoop-{hadoop}-s3"
+    folder = get_cache_dir() / "jars" / f"hadoop-{hadoop}-aws-sdk-{sdk}"
     return _fetch_jars(folder, [",".join(packages)], f"the S3 jars for Hadoop {hadoop}", "20 MB", say)
 
 

@@ -86,7 +86,7 @@ def decode_lines(lines, key, value, options=None, ignore_unknown=False):
             record = dict(zip(RECORD_FIELDS, fields, strict=True))
             record["warnings"] = record.pop("notices")
             for side, data_type in types.items():
-                (record[side],) = pyarrow.array([record[side]], to_arrow_type(data_type)).to_pylist()
+                (record[side],) = pyarrow.array([record[side]], to_arrow_type(data_type, timezone="UTC")).to_pylist()
             if record["event"] != "snapshot end":
                 records.append(record)
     return records

@@ -1,7 +1,6 @@
 """Topics without tables, and DataFrames of Python values."""
 
 import pyarrow
-from pyspark.sql.pandas.types import to_arrow_schema
 from pyspark.sql.types import StructType
 
 from lakelog.model.config import TopicConfig
@@ -9,6 +8,7 @@ from lakelog.model.names import TableRef
 from lakelog.model.ordering import OrderingRule
 from lakelog.model.records import HEADERS, Types, parse_declared_type
 from lakelog.model.topic_log import TopicLog
+from lakelog.storage.workarounds.arrow_schemas import to_arrow_schema
 
 ROOT = "/no-such-lake"
 

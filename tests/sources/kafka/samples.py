@@ -34,7 +34,7 @@ def decode_sample(messages, decode, key_type, value_type):
         record = dict(zip(RECORD_FIELDS, fields, strict=True))
         row = {}
         for side, data_type in (("key", key_type), ("value", value_type)):
-            row |= pyarrow.array([record[side]], to_arrow_type(data_type))[0].as_py() or {}
+            row |= pyarrow.array([record[side]], to_arrow_type(data_type, timezone="UTC"))[0].as_py() or {}
         rows.append(record["problem"] or row)
     return rows
 
