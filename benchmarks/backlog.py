@@ -117,7 +117,7 @@ class Backlog:
         new = self.folder / f"from-{self.files}"
         new.mkdir()
         for number in range(self.files + 1, self.files + files + 1):
-            time = datetime.datetime(2020, 1, 1, tzinfo=datetime.timezone.utc) + datetime.timedelta(minutes=number)
+            time = datetime.datetime(2020, 1, 1, tzinfo=datetime.UTC) + datetime.timedelta(minutes=number)
             file = new / self.case.name.format(number=number, time=time)
             write_rows(file, self._build_rows(number))
             os.utime(file, (time.timestamp(), time.timestamp()))

@@ -98,7 +98,7 @@ class Feed:
     def send(self, count: int) -> None:
         """Produce messages. ``updated_at`` is the produce time, so Delta's statistics show which have arrived."""
         now_ms = max(time.time_ns() // 1_000_000, self.sent_ms[-1] + 1 if self.sent_ms else 0)
-        stamp = datetime.datetime.fromtimestamp(now_ms / 1000, datetime.timezone.utc).isoformat(timespec="milliseconds")
+        stamp = datetime.datetime.fromtimestamp(now_ms / 1000, datetime.UTC).isoformat(timespec="milliseconds")
         for _ in range(count):
             key = self._random.randrange(self._rows)
             self.expected[key] = len(self.sent_ms)

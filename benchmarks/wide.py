@@ -50,7 +50,7 @@ def write_export(folder: Path, case: Case) -> None:
     generator = random.Random(0)
     day = "%m/%d/%Y" if case.is_month_first else "%Y-%m-%d"
     numbers = generator.sample(range(10**8), VALUES)
-    times = [datetime.datetime.fromtimestamp(1_600_000_000 + number, datetime.timezone.utc) for number in numbers]
+    times = [datetime.datetime.fromtimestamp(1_600_000_000 + number, datetime.UTC) for number in numbers]
     values = (
         [time.strftime(f"{day} %H:%M:%S") for time in times],
         [str(number // 1000) for number in numbers],

@@ -89,7 +89,7 @@ class History:
         """Add a copy of a report for every run of the last days, compacting as runs do."""
         for day in range(days, 0, -1):
             times = [self.now - (day * RUNS_PER_DAY - number) * RUN_MS for number in range(RUNS_PER_DAY)]
-            moments = [datetime.datetime.fromtimestamp(time / 1000, datetime.timezone.utc) for time in times]
+            moments = [datetime.datetime.fromtimestamp(time / 1000, datetime.UTC) for time in times]
             copies = [replace(report, run=uuid.uuid4().hex, started_at=at, ended_at=at) for at in moments]
             runs_table.record(self.lake.root, copies, None)
             lease.compact_if_due(self.lake)

@@ -6,14 +6,14 @@ Copy this file to the DAGs folder. Every task is safe to retry. The worker needs
 
 from __future__ import annotations
 
-from datetime import datetime, timedelta, timezone
+from datetime import UTC, datetime, timedelta
 from typing import Any
 
 from airflow.providers.smtp.notifications.smtp import SmtpNotifier
 from airflow.providers.standard.operators.bash import BashOperator
 from airflow.sdk import DAG
 
-START = datetime(2026, 1, 1, tzinfo=timezone.utc)
+START = datetime(2026, 1, 1, tzinfo=UTC)
 COMMON: dict[str, Any] = {
     "retries": 2,
     "retry_delay": timedelta(minutes=1),

@@ -11,14 +11,14 @@ PyArrow lists files on hdfs:// and needs libhdfs on the worker. Set HADOOP_HOME,
 
 from __future__ import annotations
 
-from datetime import datetime, timedelta, timezone
+from datetime import UTC, datetime, timedelta
 from typing import Any
 
 from airflow.providers.apache.spark.operators.spark_submit import SparkSubmitOperator
 from airflow.providers.smtp.notifications.smtp import SmtpNotifier
 from airflow.sdk import DAG
 
-START = datetime(2026, 1, 1, tzinfo=timezone.utc)
+START = datetime(2026, 1, 1, tzinfo=UTC)
 COMMON: dict[str, Any] = {
     "retries": 2,
     "retry_delay": timedelta(minutes=1),

@@ -12,7 +12,7 @@ from collections.abc import Callable, Collection, Iterator
 from contextvars import ContextVar
 from dataclasses import dataclass, field
 from enum import Enum
-from typing import NamedTuple, TypeVar
+from typing import NamedTuple
 
 from lakelog.model.config import MERGE_PLAN
 from lakelog.model.hints import command_hint
@@ -22,7 +22,6 @@ from lakelog.model.warning import log_warning
 from lakelog.storage import commit_cache, engines, tables
 from lakelog.storage.errors import find_rejection, summarize_error
 
-T = TypeVar("T")
 # A step makes a few commits at most, so a longer history than this has those of other writers too.
 RECENT_COMMITS = 20
 # The beginnings of the Delta operations that change a table's definition and no row.
@@ -172,7 +171,7 @@ def force_plans(plans: Collection[Plan]) -> Iterator[None]:
         _forced.reset(token)
 
 
-def run_with_fallback(log: TopicLog, step: Callable[[], T], *, writes: Written | None = None) -> T:
+def run_with_fallback[T](log: TopicLog, step: Callable[[], T], *, writes: Written | None = None) -> T:
     """Run a step. If the engine rejects one of its cheaper plans as unsupported, repeat it plainly and warn.
 
     Such an error can also come after a commit, for example from a platform's hook. A step that ``writes`` is

@@ -11,7 +11,7 @@ from __future__ import annotations
 
 import re
 from collections.abc import Callable, Collection, Mapping, Sequence, Set
-from typing import TYPE_CHECKING, TypeVar
+from typing import TYPE_CHECKING
 
 from lakelog.errors import NotFound
 from lakelog.metadata import published_table
@@ -34,7 +34,6 @@ if TYPE_CHECKING:
     from pyspark.sql import DataFrame, SparkSession
     from pyspark.sql.types import DataType
 
-Result = TypeVar("Result")
 
 DESCRIBE_TABLE = re.compile(
     r"\s*DESC(?:RIBE)?(?:\s+TABLE)?(?:\s+EXTENDED|\s+FORMATTED)?\s+(`?\w+`?)\s*;?\s*", re.IGNORECASE
@@ -224,7 +223,7 @@ def build_unknown_table_error(message: str, existing: Sequence[str]) -> NotFound
     )
 
 
-def retry_with_computed_views(run_query: Callable[[Set[str]], Result]) -> Result:
+def retry_with_computed_views[Result](run_query: Callable[[Set[str]], Result]) -> Result:
     """Run a query that may compute view names, retrying with each existing view that it reports as missing.
 
     Args:

@@ -130,7 +130,7 @@ def estimate_restore_target(row: Row, older: Sequence[Row]) -> tuple[int, int]:
     try:
         text = str((row["operationParameters"] or {}).get("timestamp")).strip('"')
         local_time = datetime.datetime.strptime(text, "%Y-%m-%d %H:%M:%S.%f")  # noqa: DTZ007 - the zone is unknown
-        times = [commit["timestamp"].astimezone(datetime.timezone.utc).replace(tzinfo=None) for commit in rows]
+        times = [commit["timestamp"].astimezone(datetime.UTC).replace(tzinfo=None) for commit in rows]
     except (AttributeError, ValueError):
         return -1, before
     for position in range(1, len(times)):

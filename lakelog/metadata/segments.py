@@ -4,7 +4,6 @@ from __future__ import annotations
 
 from collections.abc import Callable, Collection, Mapping, Sequence
 from dataclasses import dataclass, replace
-from typing import TypeVar
 
 from lakelog.errors import LakelogError
 from lakelog.metadata.checkpoint import Checkpoint, read_checkpoints
@@ -22,8 +21,6 @@ from lakelog.storage.reader import TableReader
 # The keys in the commit cache of the segments, as their batch rows describe them, and of the cleaner's checkpoints.
 APPENDED_SEGMENTS = "appended segments"
 CHECKPOINTS = "checkpoints"
-Key = TypeVar("Key")
-Value = TypeVar("Value")
 
 
 @dataclass(frozen=True)
@@ -88,7 +85,7 @@ def add_batch(
     return after
 
 
-def query_with_fallback(
+def query_with_fallback[Key, Value](
     partitions: Collection[int], query: Callable[[Collection[int]], dict[Key, Value]]
 ) -> tuple[dict[Key, Value], dict[int, LakelogError]]:
     """Run ``query`` on all partitions, or on each one separately if that fails. Return the results and the errors."""

@@ -65,7 +65,7 @@ def parse_open_end(text: str) -> datetime.datetime | None:
         raise ValueError(problem) from None
     if end.year < MIN_OPEN_END_YEAR:
         raise ValueError(f"must be later than every change, so in {MIN_OPEN_END_YEAR} or later, such as 9999-12-31")
-    return end.replace(tzinfo=datetime.timezone.utc)
+    return end.replace(tzinfo=datetime.UTC)
 
 
 def normalize_open_end(text: str) -> str:

@@ -12,7 +12,7 @@ from typing import Any
 
 from lakelog.model.intervals import INTERVAL_TYPES, format_interval
 
-EPOCH = datetime.datetime(1970, 1, 1, tzinfo=datetime.timezone.utc)
+EPOCH = datetime.datetime(1970, 1, 1, tzinfo=datetime.UTC)
 # Enough precision never to round a Spark DECIMAL, which has at most 38 digits.
 EXACT = Context(prec=40)
 
@@ -100,7 +100,7 @@ def to_utc_datetime(value: datetime.datetime | int) -> datetime.datetime:
     """Convert a datetime or epoch microseconds to a UTC datetime."""
     if isinstance(value, int):
         return EPOCH + datetime.timedelta(microseconds=value)
-    return value.astimezone(datetime.timezone.utc)
+    return value.astimezone(datetime.UTC)
 
 
 def _format_map_key(key: Any) -> str:

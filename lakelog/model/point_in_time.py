@@ -99,7 +99,7 @@ def parse_version_or_time(at: At, *, now: int | None = None) -> int | datetime.d
             " or a snapshot name."
         )
     if isinstance(at, datetime.datetime) and at.tzinfo is None:
-        at = at.replace(tzinfo=datetime.timezone.utc)
+        at = at.replace(tzinfo=datetime.UTC)
     if isinstance(at, datetime.datetime) and now is not None and at.timestamp() * 1000 > now:
         raise InvalidRequest(f"{at.isoformat()} is in the future. Use an earlier timestamp.")
     return at if at is None or isinstance(at, datetime.datetime) else int(at)

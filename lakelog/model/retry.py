@@ -8,11 +8,9 @@ from contextlib import contextmanager
 from contextvars import ContextVar
 from random import SystemRandom
 from time import sleep
-from typing import Literal, TypeVar
+from typing import Literal
 
 from lakelog.errors import TABLE_LOCKED, Conflict
-
-T = TypeVar("T")
 
 MAX_ATTEMPTS = 20
 # Upper bounds of the random delay, in seconds. The bound doubles with each retry.
@@ -109,7 +107,7 @@ def raise_if_locked(error: Exception) -> None:
         raise error
 
 
-def retry_on_conflict(subject: object, write: Callable[[], T], limit: int = MAX_ATTEMPTS) -> T:
+def retry_on_conflict[T](subject: object, write: Callable[[], T], limit: int = MAX_ATTEMPTS) -> T:
     """Call ``write`` until it raises no `Conflict`, and return its result.
 
     Raises:

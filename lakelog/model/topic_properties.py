@@ -11,11 +11,10 @@ from __future__ import annotations
 import enum
 import json
 from collections.abc import Callable, Mapping
-from typing import Any, Generic, TypeVar
+from typing import Any
 
 from lakelog.errors import Damaged, InvalidConfig
 
-T = TypeVar("T")
 PREFIX = "lakelog."
 TOPIC_PREFIX = f"{PREFIX}topic."
 
@@ -43,7 +42,7 @@ DERIVE = Rule.DERIVE
 DROP = Rule.DROP
 
 
-class TopicProperty(str, Generic[T]):
+class TopicProperty[T](str):
     """The stored name of a property, with its parser and its rules. It serves as a key like any other string."""
 
     parse: Callable[[str], T]
@@ -65,7 +64,7 @@ class TopicProperty(str, Generic[T]):
 PROPERTIES: dict[str, TopicProperty[Any]] = {}
 
 
-def _declare(
+def _declare[T](
     name: str, parse: Callable[[str], T], *, replace: Rule, copy: Rule, export: Rule, rebuild: Rule, repair: Rule
 ) -> TopicProperty[T]:
     """Declare a property. A name that ends with a dot stands for all names that start with it."""
@@ -91,7 +90,7 @@ def select_kept(operation: Operation, properties: Mapping[str, str]) -> dict[str
     }
 
 
-def parse_property(
+def parse_property[T](
     table: object, stored: Mapping[str, str], name: str, parse: Callable[[str], T], *, optional: bool = False
 ) -> T:
     """Parse a lakelog table property. Set ``optional`` if it has a default, so the error suggests unsetting it.

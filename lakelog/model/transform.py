@@ -163,7 +163,7 @@ class Deliveries:
 
 def to_time(ms: int) -> datetime.datetime:
     """Convert epoch milliseconds to the time of a `Delivery`."""
-    return datetime.datetime.fromtimestamp(ms / 1000, datetime.timezone.utc)
+    return datetime.datetime.fromtimestamp(ms / 1000, datetime.UTC)
 
 
 def digest_arguments(arguments: Mapping[str, Any]) -> str:

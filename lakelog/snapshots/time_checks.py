@@ -16,7 +16,7 @@ from lakelog.model.warning import warn
 if TYPE_CHECKING:
     from pyspark.sql import SparkSession
 
-UTC = datetime.timezone.utc
+UTC = datetime.UTC
 # The clock that dates commits may be ahead of this machine's.
 MAX_CLOCK_SKEW = datetime.timedelta(minutes=1)
 

@@ -52,7 +52,7 @@ def list_versions(log: TopicLog, limit: int | None) -> ResultList[TopicVersion]:
         versions.append(
             TopicVersion(
                 version=int(state.commit["version"]),
-                time=state.commit["timestamp"].astimezone(datetime.timezone.utc),
+                time=state.commit["timestamp"].astimezone(datetime.UTC),
                 operation=state.operation,
                 restorable=is_compatible and (index >= first_retained or bool(snapshots)),
                 expired=index < first_retained,

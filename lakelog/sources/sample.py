@@ -6,7 +6,7 @@ import json
 from abc import ABC, abstractmethod
 from collections.abc import Callable, Collection, Mapping, Sequence
 from dataclasses import dataclass, field
-from typing import TYPE_CHECKING, Any, ClassVar, Generic, TypeVar
+from typing import TYPE_CHECKING, Any, ClassVar
 
 from lakelog.ingest.columns import clean_name, fold_name
 from lakelog.ingest.inputs.guessing import guess_text_type, guess_type, has_whole_floats, to_columns
@@ -24,7 +24,6 @@ if TYPE_CHECKING:
     from pyspark.sql import DataFrame, SparkSession
     from pyspark.sql.types import StructType
 
-SourceT = TypeVar("SourceT")
 # No proposal reads values of these types, which can be large.
 UNSAMPLED_TYPES = ("array", "binary", "map", "variant", "void")
 
@@ -116,7 +115,7 @@ class Additions:
 
 
 @dataclass(frozen=True)
-class Sampler(ABC, Generic[SourceT]):
+class Sampler[SourceT](ABC):
     """Examines a source for the setup of a topic, and writes nothing. The setup calls the methods in their order.
 
     Each step gets a new sampler, whose source has the settings that are settled by then. Later steps therefore find

@@ -165,7 +165,7 @@ def find_local_version_in_run(table: TableRef) -> int | None:
     return None if newest is None else newest.version
 
 
-def recall(
+def recall[T](
     spark: SparkSession | None, table: TableRef, key: Hashable, read: Callable[[], T], *, lasting: bool = False
 ) -> T:
     """Return a value of a table's current state. ``read`` runs after the newest commit was looked up."""
@@ -193,7 +193,9 @@ def find_in_run(table: TableRef, version: int | None = None) -> CachedCommit | N
     return newest if newest is not None and version in (None, newest.version) else None
 
 
-def recall_in_run(table: TableRef, version: int, key: Hashable, read: Callable[[], T], *, lasting: bool = False) -> T:
+def recall_in_run[T](
+    table: TableRef, version: int, key: Hashable, read: Callable[[], T], *, lasting: bool = False
+) -> T:
     """Return a value that ``read`` reads at ``version``. It is cached only for a commit that `find_in_run` finds."""
     newest = find_in_run(table, version)
     return read() if newest is None else newest.recall(key, read, lasting=lasting)

@@ -7,7 +7,7 @@ import math
 import os
 import time
 from collections.abc import Callable, Sequence
-from typing import TYPE_CHECKING, Any, TypeVar
+from typing import TYPE_CHECKING, Any
 
 from lakelog.errors import InvalidRequest, LakelogError, NotFound
 from lakelog.model.names import get_scheme, to_local_path
@@ -19,13 +19,12 @@ from lakelog.storage.store_settings import get_bucket
 if TYPE_CHECKING:
     from pyspark.sql import SparkSession
 
-T = TypeVar("T")
 MISSING = (NotFound, FileNotFoundError)
 # For each scheme and bucket, the monotonic time at which Spark succeeded where this process had failed.
 _left_to_spark: dict[tuple[str, str], float] = {}
 
 
-def access(location: str, directly: Callable[[], T], through_spark: Callable[[SparkSession], T]) -> T:
+def access[T](location: str, directly: Callable[[], T], through_spark: Callable[[SparkSession], T]) -> T:
     """Read a location directly, or through the `offered_session` if this process does not see there what Spark sees."""
     running = offered_session.get_running()
     if running is not None and _needs_spark(running, location):
@@ -44,7 +43,7 @@ def access(location: str, directly: Callable[[], T], through_spark: Callable[[Sp
     return result
 
 
-def _repeat_through_spark(error: Exception, through_spark: Callable[[SparkSession], T]) -> T:
+def _repeat_through_spark[T](error: Exception, through_spark: Callable[[SparkSession], T]) -> T:
     """Try Spark after ``error``. A session that lakelog would start sees the same store, so it finds nothing more."""
     try:
         spark = offered_session.get_running() if isinstance(error, MISSING) else offered_session.start_offered()

@@ -11,7 +11,7 @@ import logging
 import os
 import re
 from collections.abc import Callable, Iterable, Mapping
-from typing import TYPE_CHECKING, TypeVar
+from typing import TYPE_CHECKING
 
 from lakelog.model.names import TableRef, quote_identifier, to_local_path
 from lakelog.storage.catalog_files import locate
@@ -33,7 +33,6 @@ VECTORS_FEATURE = "deletionVectors"
 # Reader features under which a Parquet file without a deletion vector holds exactly the table's rows.
 PLAIN_FEATURES = frozenset({VECTORS_FEATURE, "timestampNtz", "vacuumProtocolCheck"})
 GLOB_CHARACTERS = re.compile(r"[*?\[\]{}\\]")
-T = TypeVar("T")
 # A DataFrame may be evaluated at any time, so the copies that it reads must outlive it.
 _scanned_mirrors: set[Mirror] = set()
 
@@ -56,7 +55,9 @@ def explain_spark_needed(spark: SparkSession | None, table: TableRef) -> str:
     return explain_unreadable(table.path)
 
 
-def try_read(spark: SparkSession, table: TableRef, read: Callable[[Table], T], version: int | None = None) -> T | None:
+def try_read[T](
+    spark: SparkSession, table: TableRef, read: Callable[[Table], T], version: int | None = None
+) -> T | None:
     """Read a table with delta-rs. Return None if Spark has to read it, or to report what is wrong with it."""
     files = locate(spark, table)
     if not can_skip_spark(spark, files):

@@ -9,7 +9,7 @@ from __future__ import annotations
 import functools
 import re
 from collections.abc import Callable
-from typing import Concatenate, ParamSpec, Protocol, TypeVar
+from typing import Concatenate, Protocol
 
 from lakelog.errors import Conflict, LakelogError
 from lakelog.model.retry import Attempts
@@ -32,11 +32,6 @@ class Named(Protocol):
         """The name of the topic."""
 
 
-T = TypeVar("T")
-Subject = TypeVar("Subject", bound=Named)
-Arguments = ParamSpec("Arguments")
-
-
 def is_lost(error: BaseException) -> bool:
     """Return whether a step failed because it lost intermediate rows."""
     if isinstance(error, LakelogError):
@@ -50,7 +45,7 @@ def raise_if_lost(error: BaseException) -> None:
         raise error
 
 
-def repeat_if_lost(subject: str, step: Callable[[bool], T], *, release: bool = True) -> T:
+def repeat_if_lost[T](subject: str, step: Callable[[bool], T], *, release: bool = True) -> T:
     """Run a step, and start it again if it loses intermediate rows. A repeat keeps those on two executors.
 
     Args:
@@ -80,7 +75,7 @@ def repeat_if_lost(subject: str, step: Callable[[bool], T], *, release: bool = T
             exhausted.__cause__ = error
 
 
-def survives_lost_executors(
+def survives_lost_executors[Subject: Named, **Arguments, T](
     step: Callable[Concatenate[Subject, Arguments], T],
 ) -> Callable[Concatenate[Subject, Arguments], T]:
     """Apply `repeat_if_lost` to a function that reads the state of its topic itself, and returns no DataFrame."""

@@ -266,12 +266,12 @@ def find_version_at(spark: SparkSession, table: TableRef, at: datetime.datetime)
 
     Cost: one Spark job that opens every commit file.
     """
-    ms = (at - datetime.datetime(1970, 1, 1, tzinfo=datetime.timezone.utc)) // datetime.timedelta(milliseconds=1)
+    ms = (at - datetime.datetime(1970, 1, 1, tzinfo=datetime.UTC)) // datetime.timedelta(milliseconds=1)
     with translate_errors(table), small_statement(spark):
         commits = spark.sql(f"DESCRIBE HISTORY {table.sql()}").select("version", F.unix_millis("timestamp").alias("ms"))
         version, oldest_ms = commits.agg(F.max(F.when(F.col("ms") <= ms, F.col("version"))), F.min("ms")).collect()[0]
     if version is None:
-        oldest = datetime.datetime.fromtimestamp(oldest_ms / 1000, tz=datetime.timezone.utc).isoformat()
+        oldest = datetime.datetime.fromtimestamp(oldest_ms / 1000, tz=datetime.UTC).isoformat()
         raise NotFound(
             f"{table}: there is nothing to read at {at.isoformat()}: its versions go back to {oldest}.",
             name="SNAPSHOT_NOT_FOUND",

@@ -10,7 +10,7 @@ from lakelog import InvalidRecords, Lake
 from lakelog.checks.adopted_keys import WARNING
 
 pytestmark = pytest.mark.long
-NEWEST = datetime.datetime(2026, 5, 6, 12, 0, 0, 123456, tzinfo=datetime.timezone.utc)
+NEWEST = datetime.datetime(2026, 5, 6, 12, 0, 0, 123456, tzinfo=datetime.UTC)
 JUST_BEFORE = NEWEST - datetime.timedelta(microseconds=1)
 
 

@@ -26,7 +26,7 @@ def build_history(names):
         operation, parameters = COMMITS.get(name, (name.upper(), {}))
         tag = '{"lakelog": "publish"}' if name == "publish" else None
         commit = {"version": version, "operation": operation, "operationParameters": parameters, "userMetadata": tag}
-        commits.append(commit | {"timestamp": datetime.datetime.fromtimestamp(version, datetime.timezone.utc)})
+        commits.append(commit | {"timestamp": datetime.datetime.fromtimestamp(version, datetime.UTC)})
     return commits[::-1]
 
 

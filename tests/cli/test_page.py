@@ -17,7 +17,7 @@ from lakelog.errors import Damaged, InvalidRequest
 from lakelog.model.results import CleaningStatus, Finding, PartitionStatus, TopicStatus, Verdict
 from lakelog.quality import pages
 
-UTC = datetime.timezone.utc
+UTC = datetime.UTC
 NOON = datetime.datetime(2026, 5, 6, 12, tzinfo=UTC)
 HOSTILE = "</title><script src=//evil>alert('1')</script><img src=x onerror=alert(2)>\"'&${x}"
 
@@ -236,7 +236,7 @@ def test_run_series() -> None:
 def test_sizes_are_computed_backwards() -> None:
     def commit(version: int, operation: str, **metrics: int) -> dict[str, Any]:
         return {
-            "timestamp": datetime.datetime.fromtimestamp(version, datetime.timezone.utc),
+            "timestamp": datetime.datetime.fromtimestamp(version, datetime.UTC),
             "operation": operation,
             "operationMetrics": {name: str(number) for name, number in metrics.items()},
         }

@@ -29,7 +29,7 @@ def test_restore_to_a_time_skips_new_topics_and_leaves_unchanged_ones(two_topics
     lake, root = two_topics, f"--root {two_topics.root}"
     merged = json.loads(cli(f"merge --all --json {root}").out)
     assert ([result["inserted"] for result in merged["merged"]], merged["failed"]) == ([1, 1], [])
-    night = datetime.datetime.now(datetime.timezone.utc).isoformat()
+    night = datetime.datetime.now(datetime.UTC).isoformat()
     time.sleep(0.01)
     lake.topic("a").append([{"key": "k", "value": "bad"}])
     lake.topic("a").merge()

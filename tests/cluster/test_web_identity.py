@@ -74,7 +74,7 @@ def serve_web_identity(folder, store):
             return build_error(400, "ExpiredToken")
         if "authorization" in request.headers:
             return proxy.forward(request)
-        expiry = datetime.datetime.now(datetime.timezone.utc) + datetime.timedelta(seconds=10)
+        expiry = datetime.datetime.now(datetime.UTC) + datetime.timedelta(seconds=10)
         return Response(200, [], ROLE_CREDENTIALS.format(key=current, expiry=expiry, role=ROLE).encode())
 
     with run_proxy(store.endpoint) as proxy, run_proxy(store.endpoint, tls=create_certificate(folder)) as secure:

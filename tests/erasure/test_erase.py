@@ -193,7 +193,7 @@ def test_receipt_lists_unreadable_file(lake: Lake) -> None:
 @pytest.mark.long
 def test_erase_distinguishes_microseconds(lake: Lake) -> None:
     topic = lake.create_topic("t", key="at TIMESTAMP, by STRING", value="n INT", config={"deletion.vectors": True})
-    moment = datetime.datetime(2026, 5, 6, 10, 0, 0, 1, tzinfo=datetime.timezone.utc)
+    moment = datetime.datetime(2026, 5, 6, 10, 0, 0, 1, tzinfo=datetime.UTC)
     first_key, other, nobody = (
         {"at": at, "by": by} for at, by in ((moment, None), (moment.replace(microsecond=2), None), (moment, "x"))
     )
@@ -310,10 +310,7 @@ def test_erasure_completes_after_file_retention(lake: Lake, clock: Clock) -> Non
     append(topic, ann="a2")
     newer = topic.snapshot()
     result = topic.erase("bob")
-    times = {
-        days: datetime.datetime.fromtimestamp((clock.now + days * DAY) / 1000, datetime.timezone.utc)
-        for days in (7, 20)
-    }
+    times = {days: datetime.datetime.fromtimestamp((clock.now + days * DAY) / 1000, datetime.UTC) for days in (7, 20)}
     reported = [(holder.where, holder.files, holder.until) for holder in result.held]
     assert reported == [
         (f"old files of {topic.bronze}: readable by time travel", 1, times[7]),
@@ -330,7 +327,7 @@ def test_erasure_completes_after_file_retention(lake: Lake, clock: Clock) -> Non
     topic = lake.topic("people")
     again = topic.erase("bob")
     assert (again.complete, again.held, set(again.removed.values())) == (True, [], {0})
-    assert again.erased_at == datetime.datetime.fromtimestamp(erased_at / 1000, datetime.timezone.utc)
+    assert again.erased_at == datetime.datetime.fromtimestamp(erased_at / 1000, datetime.UTC)
     assert find_tables_with_key(lake, "bob") == set() and find_tables_with_key(lake, "eve") >= {"bronze", "silver"}
     assert read_people(topic) == {"abe": "x1", "ann": "a2", "eve": "e1"}
     assert topic.verify().problems == []

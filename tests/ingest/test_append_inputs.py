@@ -30,7 +30,7 @@ if TYPE_CHECKING:
 
     from lakelog import Topic
 
-UTC = datetime.timezone.utc
+UTC = datetime.UTC
 
 
 def _collect_rows(frame: DataFrame) -> list[tuple[Any, ...]]:

@@ -27,7 +27,7 @@ from tests.tables import read_versions
 if TYPE_CHECKING:
     from lakelog import Lake, Topic
 
-UTC = datetime.timezone.utc
+UTC = datetime.UTC
 WHEN = datetime.datetime(2026, 5, 6, 10, 0, 0, 123456)
 FIELDS = (
     "b BINARY, d DECIMAL(10,2), t TIMESTAMP, n TIMESTAMP_NTZ, day DATE, u STRING, f DOUBLE, i INT, xs ARRAY<DOUBLE>"

@@ -7,7 +7,7 @@ import pyarrow
 from lakelog.ingest.values.conversion import convert_timestamp
 
 DAY = datetime.date(2024, 1, 4)
-MIDNIGHT = datetime.datetime(2024, 1, 4, tzinfo=datetime.timezone.utc)
+MIDNIGHT = datetime.datetime(2024, 1, 4, tzinfo=datetime.UTC)
 
 
 def test_without_spark(stored):

@@ -55,7 +55,7 @@ def verdict(*outcomes: tuple[str, str]) -> Verdict:
         Finding(f"rule_{index}", "expect_rows_to_satisfy", severity, outcome, "it holds", "seen")
         for index, (severity, outcome) in enumerate(outcomes)
     ]
-    noon = datetime.datetime(2026, 5, 6, 12, tzinfo=datetime.timezone.utc)
+    noon = datetime.datetime(2026, 5, 6, 12, tzinfo=datetime.UTC)
     return Verdict("f" * 32, "orders", "table", decide_outcome(findings), findings, "d" * 64, noon, 7)
 
 

@@ -18,7 +18,7 @@ from lakelog.job.reporting.report_files import format_metrics
 from lakelog.model.results import Run, Step
 from tests.job.runs import fail_to_start
 
-NOON = datetime.datetime(2026, 5, 6, 12, tzinfo=datetime.timezone.utc)
+NOON = datetime.datetime(2026, 5, 6, 12, tzinfo=datetime.UTC)
 RUN = Run(
     "r", "t", "/lake", "done", 0, NOON, NOON, 2.0, None, {}, {}, {}, [Step("merge", "done", 1.5)], {"files": 2}, {}
 )

@@ -6,7 +6,7 @@ import pyarrow
 
 from lakelog import Lake
 
-UTC = datetime.timezone.utc
+UTC = datetime.UTC
 
 
 def read_both(topic):

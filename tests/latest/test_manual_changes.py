@@ -91,7 +91,7 @@ def test_microsecond_differences_are_detected(lake: Lake) -> None:
     topic = lake.create_topic("t", key="STRING", value="at TIMESTAMP, local TIMESTAMP_NTZ")
     for micros in (100, 200):
         at = datetime.datetime(2026, 1, 1, 0, 0, 0, micros)
-        topic.append([{"key": "a", "value": {"at": at.replace(tzinfo=datetime.timezone.utc), "local": at}}])
+        topic.append([{"key": "a", "value": {"at": at.replace(tzinfo=datetime.UTC), "local": at}}])
         topic.snapshot(f"of{micros}")
     assert [(row["key"], row["change"]) for row in topic.diff("of100", "of200").collect()] == [("a", "changed")]
     value = "named_struct('at', value.at, 'local', value.local + INTERVAL 100 MICROSECOND)"

@@ -222,7 +222,7 @@ def test_what_the_flagged_rows_of_a_dump_change(spark, tmp_path):
     flagged = {key: (value, day) for key, (value, day) in dumped.items() if day is not None}
 
     def format_time(day):
-        time = datetime.datetime(2024, 1, 1 + day, tzinfo=datetime.timezone.utc)
+        time = datetime.datetime(2024, 1, 1 + day, tzinfo=datetime.UTC)
         seconds = int(time.timestamp())
         return generator.choice([time.isoformat(), str(time.date()), seconds, seconds * 1000, seconds * 10**9])
 

@@ -87,7 +87,7 @@ def test_offset_for_time(lake: Lake, clock: Clock) -> None:
     append_records(topic, (0, "a", "1"), (1, "b", "1"), timestamp=NOON)
     append_records(topic, (0, "a", "2"), timestamp=NOON + 5000)
     append_records(topic, (0, "a", "3"), timestamp=NOON + 1000)
-    at = datetime.datetime.fromtimestamp(NOON / 1000 + 1, tz=datetime.timezone.utc)
+    at = datetime.datetime.fromtimestamp(NOON / 1000 + 1, tz=datetime.UTC)
 
     assert topic.offset_for(at).offsets == {0: 1, 1: 1}
     assert topic.offset_for(at.isoformat()) == topic.offset_for(at.replace(tzinfo=None))

@@ -32,7 +32,7 @@ def test_maintain_compacts_runs_table(lake: Lake) -> None:
     orders.snapshot("kept", keep="90 days")
     path = f"{lake.root}/_lakelog/runs"
     for night in range(RUNS):
-        time = datetime.datetime(2026, 1, 1, tzinfo=datetime.timezone.utc) + datetime.timedelta(days=night)
+        time = datetime.datetime(2026, 1, 1, tzinfo=datetime.UTC) + datetime.timedelta(days=night)
         row = {
             "started_at": time,
             "ended_at": time,

@@ -211,7 +211,7 @@ def set_time(
 
 def format_jvm_time(minutes: float, *, hours: float) -> str:
     """Format a time as a JVM with the given UTC offset would."""
-    commit_time = (NOON + datetime.timedelta(minutes=minutes)).astimezone(datetime.timezone.utc) + datetime.timedelta(
+    commit_time = (NOON + datetime.timedelta(minutes=minutes)).astimezone(datetime.UTC) + datetime.timedelta(
         hours=hours
     )
     return f"{commit_time:%Y-%m-%d %H:%M:%S}.0"

@@ -58,7 +58,7 @@ def test_non_finite_numbers_become_strings(number: float, text: str) -> None:
         (0, "1970-01-01T00:00:00Z"),
         (-62_135_596_800_000_000, "0001-01-01T00:00:00Z"),
         (253_402_300_799_999_999, "9999-12-31T23:59:59.999999Z"),
-        (datetime.datetime(9999, 12, 31, tzinfo=datetime.timezone.utc), "9999-12-31T00:00:00Z"),
+        (datetime.datetime(9999, 12, 31, tzinfo=datetime.UTC), "9999-12-31T00:00:00Z"),
     ],
 )
 def test_timestamp_is_formatted_in_utc(time: Any, text: str) -> None:
@@ -92,7 +92,7 @@ def test_map_entries_are_sorted(value: Any, kind: DeltaType, keys: list[str]) ->
         ("text", "text"),
         (None, None),
         (datetime.date(2026, 5, 6), "2026-05-06"),
-        (datetime.datetime(2026, 5, 6, 10, tzinfo=datetime.timezone.utc), "2026-05-06T10:00:00Z"),
+        (datetime.datetime(2026, 5, 6, 10, tzinfo=datetime.UTC), "2026-05-06T10:00:00Z"),
         (datetime.datetime(2026, 5, 6, 10), "2026-05-06T10:00:00"),
     ],
 )

@@ -87,7 +87,7 @@ def test_input_under_the_worst_settings(lake, tmp_path):
         topic.sync(dump, confirm=True)
 
     assert read_fresh(topic, "id", "day", "at") == [
-        (1, datetime.date(2026, 1, 5), datetime.datetime(2026, 1, 5, 9, 0, 0, 456, datetime.timezone.utc)),
+        (1, datetime.date(2026, 1, 5), datetime.datetime(2026, 1, 5, 9, 0, 0, 456, datetime.UTC)),
         (2, datetime.date(2026, 1, 6), None),
     ]
 
@@ -95,7 +95,7 @@ def test_input_under_the_worst_settings(lake, tmp_path):
 @pytest.mark.long
 @pytest.mark.parametrize("platform", ["path", "connect"])
 def test_timestamps_are_found_when_the_default_type_has_no_zone(spark, tmp_path, monkeypatch, platform):
-    times = [datetime.datetime(2026, 1, 5, hour, tzinfo=datetime.timezone.utc) for hour in (9, 10, 11)]
+    times = [datetime.datetime(2026, 1, 5, hour, tzinfo=datetime.UTC) for hour in (9, 10, 11)]
     users_rule = "org.apache.spark.sql.catalyst.optimizer.ConvertToLocalRelation"
     with contextlib.ExitStack() as stack:
         if platform == "connect":

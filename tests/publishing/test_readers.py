@@ -15,7 +15,7 @@ pytestmark = pytest.mark.long
 
 
 def at(minute):
-    return datetime.datetime(2026, 5, 6, 10, minute, tzinfo=datetime.timezone.utc)
+    return datetime.datetime(2026, 5, 6, 10, minute, tzinfo=datetime.UTC)
 
 
 def test_readers_get_the_readme_table(lake, spark, tmp_path):

@@ -138,7 +138,7 @@ def test_the_time_of_the_first_delete_and_the_columns_that_stay(lake, clock, tmp
     assert publish(topic) == dict.fromkeys(range(1, 5), ("old", 1, False))
 
     topic.configure({SETTING: "deleted_at TIMESTAMP"})
-    first = datetime.datetime.fromtimestamp(clock.now / 1000, datetime.timezone.utc)
+    first = datetime.datetime.fromtimestamp(clock.now / 1000, datetime.UTC)
     assert topic.append([delete(1), delete(2), put(3, "bad", 2), delete(3)]).quarantined == 1
     clock.tick(DAY_MS)
     topic.append([delete(1), put(2, "back", 2), put(3, "back", 2), delete(3), delete(3) | {"timestamp": clock.now + 5}])

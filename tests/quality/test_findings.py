@@ -16,7 +16,7 @@ from lakelog.quality.findings import (
 )
 from lakelog.quality.suites import SuiteCheck
 
-NOW = datetime.datetime(2026, 5, 6, 12, tzinfo=datetime.timezone.utc)
+NOW = datetime.datetime(2026, 5, 6, 12, tzinfo=datetime.UTC)
 
 
 def make_check(name: str = "rule", severity: str = "critical", mostly: float = 1.0, **kwargs: Any) -> SuiteCheck:

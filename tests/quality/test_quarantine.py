@@ -34,7 +34,7 @@ def make_record(key: str, n: int, text: str = "x") -> dict[str, Any]:
 
 
 def to_datetime(ms: int) -> datetime.datetime:
-    return datetime.datetime.fromtimestamp(ms / 1000, datetime.timezone.utc)
+    return datetime.datetime.fromtimestamp(ms / 1000, datetime.UTC)
 
 
 @pytest.fixture

@@ -27,7 +27,7 @@ def test_snapshot_lifecycle(lake: Lake, clock: Clock) -> None:
     append_records(orders, a="1", b="1")
     first = orders.snapshot("first", keep="90 days", note="before the migration")
     assert (first.id, first.epoch, first.ends, first.created, first.rule) == ("0@2,0", 0, {0: 2, 1: 0}, True, "offset")
-    assert first.kept_until == datetime.datetime.fromtimestamp((clock() + 90 * DAY) / 1000, tz=datetime.timezone.utc)
+    assert first.kept_until == datetime.datetime.fromtimestamp((clock() + 90 * DAY) / 1000, tz=datetime.UTC)
     append_records(orders, a="2", b=None, c="1")
     before = read_versions(lake.root, "t")
     append_records(orders, d="1")

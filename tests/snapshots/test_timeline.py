@@ -37,7 +37,7 @@ def to_amounts(rows):
 
 
 def shift_now(**delta):
-    return datetime.datetime.now(datetime.timezone.utc) + datetime.timedelta(**delta)
+    return datetime.datetime.now(datetime.UTC) + datetime.timedelta(**delta)
 
 
 @pytest.fixture(scope="module")

@@ -121,4 +121,4 @@ def read_commit_time(topic: Topic, version: int) -> str:
     """Return a latest-table version's commit time plus 1 ms, in ISO 8601."""
     rows = topic.spark.sql(f"DESCRIBE HISTORY {topic.silver.sql()}").filter(F.col("version") == version)
     ms = rows.select(F.unix_millis("timestamp")).collect()[0][0] + 1
-    return datetime.datetime.fromtimestamp(ms / 1000, tz=datetime.timezone.utc).isoformat()
+    return datetime.datetime.fromtimestamp(ms / 1000, tz=datetime.UTC).isoformat()

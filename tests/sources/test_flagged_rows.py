@@ -20,7 +20,7 @@ BY_FLAG = {"key_columns": "id", "order_by": "none", "delete_when": "is_deleted",
 
 
 def day(number):
-    return datetime.datetime(2024, 1, number, tzinfo=datetime.timezone.utc)
+    return datetime.datetime(2024, 1, number, tzinfo=datetime.UTC)
 
 
 def read_rows(lake, *columns, table="published", topic="t"):

@@ -71,7 +71,7 @@ def test_the_flag_can_have_the_times_of_the_source(lake, tmp_path):
     (folder / "1.csv").write_text("id,name,deleted_at\n1,a,\n2,a,\n1,,2020-01-05T06:00:00Z\n")
     options = {"key_columns": "id", "order_by": "none", "delete_when": "deleted_at IS NOT NULL"}
     lake.run(lake.init("people", folder, soft_delete="deleted_at", **options))
-    deleted = datetime.datetime(2020, 1, 5, 6, tzinfo=datetime.timezone.utc)
+    deleted = datetime.datetime(2020, 1, 5, 6, tzinfo=datetime.UTC)
     assert read_rows(lake.topic("people"), "id", "name", "deleted_at") == [(1, "a", deleted), (2, "a", None)]
 
 

@@ -216,7 +216,7 @@ def test_commit_of_a_writer_without_the_lock_is_not_overwritten(tmp_path, monkey
     ],
 )
 def test_checkpoint_keeps_the_statistics_in_the_forms_that_the_table_asks_for(tmp_path, properties, columns):
-    at = datetime.datetime(2026, 5, 6, 10, 0, 0, 123000, tzinfo=datetime.timezone.utc)
+    at = datetime.datetime(2026, 5, 6, 10, 0, 0, 123000, tzinfo=datetime.UTC)
     row = {"n": 1, "price": Decimal("12.50"), "box": {"name": 'a"ä', "at": at}, "tags": ["x"], "day": at.date()}
     for _ in range(3):
         rows = pyarrow.Table.from_pylist([row])

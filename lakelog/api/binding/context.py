@@ -5,7 +5,7 @@ from __future__ import annotations
 import json
 from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass, field
-from typing import TYPE_CHECKING, Any, Generic, TypeVar, cast
+from typing import TYPE_CHECKING, Any, cast
 
 from lakelog.errors import Conflict, TopicNotFound, build_needs_spark_error
 from lakelog.metadata.pause import parse_pause, stop_if_paused
@@ -26,9 +26,6 @@ if TYPE_CHECKING:
     from pyspark.sql import SparkSession
 
     from lakelog.api.operations.recovery.expired_input import Rewindable
-
-
-T = TypeVar("T")
 
 
 @dataclass(repr=False)
@@ -195,7 +192,7 @@ class TopicContext:
         return read_log_end(self.log, pin=True)
 
 
-class ContextAttribute(Generic[T]):
+class ContextAttribute[T]:
     """A readable and assignable attribute that is stored under the same name on its owner's ``_context``."""
 
     def __set_name__(self, owner: type, name: str) -> None:

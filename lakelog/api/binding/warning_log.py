@@ -8,7 +8,7 @@ import time
 from collections.abc import Callable, Iterator
 from contextlib import ExitStack, contextmanager
 from contextvars import ContextVar
-from typing import Any, TypeVar, cast
+from typing import Any, cast
 
 from lakelog.errors import LakelogWarning
 from lakelog.model.warning import follow_logged_warnings, redirect_warnings
@@ -16,7 +16,6 @@ from lakelog.model.warning import follow_logged_warnings, redirect_warnings
 LOGGER = logging.getLogger("lakelog")
 # A continuous run repeats a warning at most this often.
 REPEAT_SECONDS = 3600
-Method = TypeVar("Method", bound=Callable[..., Any])
 # Set while a caller further up reports the warnings, so that none appears twice.
 _is_reported = ContextVar("is_reported", default=False)
 
@@ -66,7 +65,7 @@ class _LinePrinter(logging.Handler):
         self._print_line(self.format(record))
 
 
-def log_warnings(method: Method) -> Method:
+def log_warnings[Method: Callable[..., Any]](method: Method) -> Method:
     """Make a method log its result's warnings at WARNING, unless its caller reports them."""
 
     @functools.wraps(method)

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass
-from typing import TYPE_CHECKING, Any, TypeVar
+from typing import TYPE_CHECKING, Any
 
 from lakelog.cli.console import output
 from lakelog.cli.console.erasure import describe_retained
@@ -23,7 +23,6 @@ if TYPE_CHECKING:
     from lakelog.job.reporting.freshness import Freshness
     from lakelog.model.results import CleaningStatus, PublishedStatus, TableStorage, TopicStatus
 
-T = TypeVar("T")
 COLUMNS = (
     "topic",
     "last success",
@@ -57,7 +56,7 @@ class TopicFailure:
         return {"topic": self.topic, **self.error.to_dict()}
 
 
-def read_each_topic(
+def read_each_topic[T](
     lake: BaseLake, names: Sequence[str], read: Callable[[Topic], T], engine: str
 ) -> list[T | TopicFailure]:
     """Call a function on each topic and return the results, with an `TopicFailure` for each topic that fails.

@@ -85,7 +85,7 @@ def read_dump_time(paths: Sequence[str], day: datetime.date | None = None) -> da
     if len(days) != 1:
         return None
     clocks = {match.groups("0") for name in names if (match := CLOCK_TIME.search(name.rest))}
-    midnight = datetime.datetime.combine(days.pop(), datetime.time(), datetime.timezone.utc)
+    midnight = datetime.datetime.combine(days.pop(), datetime.time(), datetime.UTC)
     # Numbers that differ between the files count the parts.
     if len(clocks) != 1:
         return _read_epoch(names, midnight) or midnight
@@ -98,7 +98,7 @@ def _read_epoch(names: Sequence[DatedName], midnight: datetime.datetime) -> date
     noon = midnight.replace(hour=12).timestamp()
     numbers = [int(digits[:10]) for name in names for digits in EPOCH.findall(name.rest)]
     seconds = [number for number in numbers if abs(number - noon) <= DATE_REACH_SECONDS]
-    return datetime.datetime.fromtimestamp(min(seconds), datetime.timezone.utc) if seconds else None
+    return datetime.datetime.fromtimestamp(min(seconds), datetime.UTC) if seconds else None
 
 
 def read_dump_times(dumps: Sequence[Sequence[str]], names: Sequence[str] = ()) -> list[datetime.datetime | None]:

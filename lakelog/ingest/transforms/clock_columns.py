@@ -91,7 +91,7 @@ def backdate(delivery: Delivery) -> Delivery:
 
 def _list_current_days() -> list[datetime.datetime]:
     """List a time on each day that the system's clock shows in some time zone."""
-    now = datetime.datetime.now(datetime.timezone.utc)  # noqa: TID251
+    now = datetime.datetime.now(datetime.UTC)  # noqa: TID251
     return [now + datetime.timedelta(days=shift) for shift in (-1, 0, 1)]
 
 

@@ -120,7 +120,7 @@ def from_micros(micros: int, type_name: str) -> int | None:
 
 def _parse_zone(zone: str) -> datetime.tzinfo:
     if zone in ("", "Z", "UT", "UTC", "GMT"):
-        return datetime.timezone.utc
+        return datetime.UTC
     if not (match := OFFSET.fullmatch(zone)):
         return ZoneInfo(zone)
     offset = datetime.timedelta(hours=int(match[2]), minutes=int(match[4] or 0), seconds=int(match[5] or 0))

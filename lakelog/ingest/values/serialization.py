@@ -103,7 +103,7 @@ def _serialize_field(name: str, value: Any, types: Mapping[str, DataType]) -> st
 
 
 def _assume_utc(value: datetime.datetime) -> datetime.datetime:
-    return value if value.tzinfo else value.replace(tzinfo=datetime.timezone.utc)
+    return value if value.tzinfo else value.replace(tzinfo=datetime.UTC)
 
 
 def serialize_value(value: Any, data_type: Any, path: str) -> str:

@@ -5,7 +5,7 @@ from __future__ import annotations
 from abc import ABC, abstractmethod
 from collections.abc import Collection, Sequence
 from dataclasses import dataclass
-from typing import TYPE_CHECKING, ClassVar, Generic, TypeVar
+from typing import TYPE_CHECKING, ClassVar
 
 if TYPE_CHECKING:
     from pyspark.sql import Column, Row
@@ -16,7 +16,6 @@ if TYPE_CHECKING:
     from lakelog.sources.databases.chunks import Chunk
 
 # What a topic still has to load, in the feed's own terms.
-Demand = TypeVar("Demand")
 
 
 @dataclass(frozen=True)
@@ -38,7 +37,7 @@ class Share:
     is_all: bool
 
 
-class Feed(ABC, Generic[Demand]):
+class Feed[Demand](ABC):
     """Reads a stream in chunks. Each chunk serves every topic that needs it, and extends the index."""
 
     # The unit of `Taken.files`.

@@ -10,7 +10,7 @@ from __future__ import annotations
 import contextlib
 import logging
 from collections.abc import Callable
-from typing import TYPE_CHECKING, TypeVar
+from typing import TYPE_CHECKING
 
 from lakelog.model.warning import log_warning
 from lakelog.sources.jdbc import failures
@@ -21,11 +21,10 @@ from lakelog.storage.workarounds.jvm import open_jdbc_connection
 if TYPE_CHECKING:
     from pyspark.sql import SparkSession
 
-T = TypeVar("T")
 BEGIN = "BEGIN ISOLATION LEVEL REPEATABLE READ"
 
 
-def read_in_snapshot(spark: SparkSession, connection: JdbcConnection, read: Callable[[JdbcConnection], T]) -> T:
+def read_in_snapshot[T](spark: SparkSession, connection: JdbcConnection, read: Callable[[JdbcConnection], T]) -> T:
     """Call ``read`` with a connection whose queries share a snapshot, or else with the given one.
 
     A load balancer may send the queries to other servers, and a limit may refuse one more connection. So if the

@@ -339,7 +339,7 @@ def _value_to_python(value: Any, data_type: DeltaType) -> Any:
     if value is None:
         return None
     if data_type.word == "timestamp":
-        return (EPOCH + datetime.timedelta(microseconds=value)).replace(tzinfo=datetime.timezone.utc)
+        return (EPOCH + datetime.timedelta(microseconds=value)).replace(tzinfo=datetime.UTC)
     if data_type.word == "timestamp_ntz":
         return EPOCH + datetime.timedelta(microseconds=value)
     if data_type.word == "variant":

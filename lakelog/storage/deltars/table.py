@@ -215,7 +215,7 @@ class Table:
         times = self._read_commit_times()
         versions = [version for version, commit_ms in times if commit_ms <= ms]
         if not versions:
-            oldest = datetime.datetime.fromtimestamp(times[0][1] / 1000, tz=datetime.timezone.utc).isoformat()
+            oldest = datetime.datetime.fromtimestamp(times[0][1] / 1000, tz=datetime.UTC).isoformat()
             raise NotFound(
                 f"{self.ref}: there is nothing to read at {at.isoformat()}: its versions go back to {oldest}.",
                 name="SNAPSHOT_NOT_FOUND",

@@ -4,7 +4,7 @@ import base64
 import json
 import subprocess
 import sys
-from datetime import date, datetime, timezone
+from datetime import UTC, date, datetime
 from decimal import Decimal
 from pathlib import Path
 
@@ -33,7 +33,7 @@ FILES = {
     "mongodb": "mongodb.ndjson",
 }
 KEY, VAN = {"id": "long"}, {"name": "string", "seats": "integer"}
-UTC = timezone.utc
+UTC = UTC
 
 
 def read_lines(name):

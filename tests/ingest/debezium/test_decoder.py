@@ -3,7 +3,7 @@
 import json
 import subprocess
 import sys
-from datetime import date, datetime, timezone
+from datetime import UTC, date, datetime
 from decimal import Decimal
 
 import pytest
@@ -149,8 +149,8 @@ def test_delete_keeps_a_real_row_and_drops_placeholders():
         (7, "long", MICROS, 7),
         (9223372036825200000, "string", MICROS, "infinity"),
         (-719162, "date", None, date(1, 1, 1)),
-        ("2024-07-01 01:00 Europe/London", "timestamp", None, datetime(2024, 7, 1, tzinfo=timezone.utc)),
-        ("2024-06-30T22:30:00-01:30", "timestamp", None, datetime(2024, 7, 1, tzinfo=timezone.utc)),
+        ("2024-07-01 01:00 Europe/London", "timestamp", None, datetime(2024, 7, 1, tzinfo=UTC)),
+        ("2024-06-30T22:30:00-01:30", "timestamp", None, datetime(2024, 7, 1, tzinfo=UTC)),
         ({"hex": "00ff"}, "binary", None, b"\0\xff"),
         ({"a": [{"b": 1}]}, ("string", [{"b": "date"}]), None, [("a", [{"b": date(1970, 1, 2)}])]),
     ],

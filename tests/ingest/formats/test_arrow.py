@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import io
-from datetime import datetime, timezone
+from datetime import UTC, datetime
 from typing import Any
 
 import pyarrow
@@ -49,7 +49,7 @@ def test_conflicting_column_types_are_rejected(first: Any, second: Any, kinds: s
 
 def test_time_without_zone_is_utc_beside_a_zoned_time() -> None:
     naive, zoned = {"at": AT}, {"at": pyarrow.array([2_000], pyarrow.timestamp("ns", "Asia/Tokyo"))}
-    first, second = (datetime(1970, 1, 1, microsecond=micros, tzinfo=timezone.utc) for micros in (1, 2))
+    first, second = (datetime(1970, 1, 1, microsecond=micros, tzinfo=UTC) for micros in (1, 2))
     assert [row["at"] for row in _read(naive, zoned)] == [first, second]
     assert [row["at"] for row in _read(zoned, naive)] == [second, first]
 

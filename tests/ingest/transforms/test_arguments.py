@@ -213,7 +213,7 @@ def test_files_dumps_and_messages_are_described():
     single = deliveries.Delivery("de/a 1%.csv", [build_file("de/a 1%.csv", 1)])
     dump = deliveries.Delivery("day2/*", [build_file("day2/part-0.csv", 3), build_file("day2/part-1.csv", 2)])
     describe = describe_files("orders", "/in/", [single, dump])
-    epoch = datetime.datetime(1970, 1, 1, tzinfo=datetime.timezone.utc)
+    epoch = datetime.datetime(1970, 1, 1, tzinfo=datetime.UTC)
 
     first = describe("000000000 file:///in/de/a%201%25.csv")
     assert first == Delivery("orders", "a 1%.csv", "/in/de/a 1%.csv", epoch.replace(second=1))

@@ -86,7 +86,7 @@ def test_dump_in_parts_and_the_empty_name_of_a_file(lake, tmp_path):
     send("2020-01-05")
     orders = Orders(lake, tmp_path / "in", clean, sync=True, recursive=True)
     (batch,) = orders.run()
-    sent = datetime.datetime(2020, 1, 5, tzinfo=datetime.timezone.utc)
+    sent = datetime.datetime(2020, 1, 5, tzinfo=datetime.UTC)
     assert seen == {("2020-01-05/*", f"{tmp_path}/in/2020-01-05/*", sent)}
     assert (batch["rows_in"], batch["rows_out"], orders.warnings) == (2, 2, "")
 

@@ -44,7 +44,7 @@ def order_periods(period):
 
 
 def _date_delivery(number):
-    return datetime.datetime.combine(FIRST_DAY + datetime.timedelta(number), datetime.time(), datetime.timezone.utc)
+    return datetime.datetime.combine(FIRST_DAY + datetime.timedelta(number), datetime.time(), datetime.UTC)
 
 
 def _compare_dumps(model, numbers):

@@ -6,7 +6,7 @@ from typing import NamedTuple
 from tests.oracle import Record, Rule
 from tests.properties.rules.period_model import DAY, DERIVED, TIME_HEADERS, Period, Shape, compute_periods
 
-UTC = datetime.timezone.utc
+UTC = datetime.UTC
 EPOCH = datetime.datetime(1970, 1, 1, tzinfo=UTC)
 MILLISECOND = datetime.timedelta(milliseconds=1)
 FIRST_DAY = 19_417 * DAY

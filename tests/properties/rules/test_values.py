@@ -18,7 +18,7 @@ from lakelog.ingest.values.conversion import convert_column, convert_timestamp, 
 from lakelog.storage.session_conf import override_conf
 from tests.properties.rules.frames import assert_same_by_key, collect, to_frame
 
-UTC = datetime.timezone.utc
+UTC = datetime.UTC
 EPOCH = datetime.datetime(1970, 1, 1, tzinfo=UTC)
 MICROSECOND = datetime.timedelta(microseconds=1)
 REJECTED = "rejected"

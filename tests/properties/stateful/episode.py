@@ -6,7 +6,7 @@ import itertools
 import random
 from collections import Counter
 from collections.abc import Iterable
-from datetime import datetime, timezone
+from datetime import UTC, datetime
 from pathlib import Path
 from typing import Any
 
@@ -134,7 +134,7 @@ def to_number(cell):
     """Convert a time to milliseconds. Other cells stay as they are."""
     if not isinstance(cell, datetime):
         return cell
-    return round((cell if cell.tzinfo else cell.replace(tzinfo=timezone.utc)).timestamp() * 1000)
+    return round((cell if cell.tzinfo else cell.replace(tzinfo=UTC)).timestamp() * 1000)
 
 
 def assert_same(what: str, actual: Iterable, expected: Iterable) -> None:

@@ -68,7 +68,7 @@ def parse(text, kind):
         # Python 3.10 needs six digits and a whole offset.
         clock, fraction, zone = re.fullmatch(r"(.{19})\.?(\d*)(\+00)?", text).groups()
         time = datetime.datetime.fromisoformat(f"{clock}.{fraction:0<6}")
-        return time.replace(tzinfo=datetime.timezone.utc) if kind.tz else time
+        return time.replace(tzinfo=datetime.UTC) if kind.tz else time
     converters = {
         types.is_integer: int,
         types.is_decimal: Decimal,

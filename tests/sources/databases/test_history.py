@@ -12,7 +12,7 @@ pytestmark = pytest.mark.integration
 
 
 def read_clock():
-    return datetime.datetime.now(datetime.timezone.utc)
+    return datetime.datetime.now(datetime.UTC)
 
 
 @pytest.mark.parametrize("slot", ["--slot lakelog", ""])

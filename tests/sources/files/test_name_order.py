@@ -17,7 +17,7 @@ TIMES = ["_%H-%M-%S", "_%H_%M", " %H.%M", "_%H%M", "T%H%M%S", " %I-%M %p", "_%I%
 @pytest.mark.parametrize("date", DATES)
 def test_names_with_a_time_of_day_sort_by_time(date):
     numbers = random.Random(1)
-    first = datetime.datetime(2025, 12, 30, 20, 15, tzinfo=datetime.timezone.utc)
+    first = datetime.datetime(2025, 12, 30, 20, 15, tzinfo=datetime.UTC)
     moments = [first + datetime.timedelta(minutes=481 * step) for step in range(100)]
     for prefix, time in itertools.product(["", "stock_", "job{}_"], TIMES):
         names = {f"{prefix.format(numbers.randrange(10**4, 10**5))}{at:{date}{time}}.csv": at for at in moments}

@@ -7,7 +7,7 @@ that the fast tests can use it. Renew it with ``python -m tests.sources.kafka.se
 import functools
 import json
 import subprocess
-from datetime import datetime, timezone
+from datetime import UTC, datetime
 from decimal import Decimal
 from pathlib import Path
 
@@ -26,7 +26,7 @@ from tests.sources.kafka.conftest import CREDENTIALS
 
 CAPTURE = Path(__file__).with_name("serialized.json")
 FIRST, SECOND, EVOLVED = 1001, 1002, 1003
-UPDATED_AT = datetime.fromtimestamp(1_700_000_000, timezone.utc)
+UPDATED_AT = datetime.fromtimestamp(1_700_000_000, UTC)
 JAVA_KEYS = (
     "text",
     "short",

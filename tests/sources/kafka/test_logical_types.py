@@ -10,7 +10,7 @@ import json
 import struct
 import subprocess
 import sys
-from datetime import date, datetime, timezone
+from datetime import UTC, date, datetime
 from decimal import Decimal
 
 import fastavro
@@ -92,7 +92,7 @@ def test_rows_get_their_logical_types(registry, form):
     setup = Setup([(b"1", write_row(registry, form))], {"value": form, **registry.options})
     assert pick(setup.types) == TYPES
     assert pick(setup.rows[0]) == VALUES
-    assert setup.rows[0]["sold"] == datetime(2024, 2, 28, 23, 2, 3, tzinfo=timezone.utc)
+    assert setup.rows[0]["sold"] == datetime(2024, 2, 28, 23, 2, 3, tzinfo=UTC)
 
 
 def test_change_events_are_read_as_with_an_embedded_schema(registry):
@@ -117,7 +117,7 @@ def test_keys_nested_values_and_invalid_encodings(registry):
     )
     number = Decimal("12.34")
     assert setup.rows == [
-        {"id": number, "totals": [("a", [number, number, None])], "at": datetime(1970, 1, 1, tzinfo=timezone.utc)},
+        {"id": number, "totals": [("a", [number, number, None])], "at": datetime(1970, 1, 1, tzinfo=UTC)},
         f'has "?" in totals.value.element, which is not a valid {DECIMAL["name"]}',
     ]
 

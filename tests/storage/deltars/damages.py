@@ -104,7 +104,7 @@ def restore_to_latest(table: Path) -> None:
     """Simulate a manual RESTORE to the timestamp of the latest commit, which undoes no data changes."""
     from deltalake import DeltaTable
 
-    at = datetime.datetime.fromtimestamp(list_commits(table)[-1].stat().st_mtime + 0.002, tz=datetime.timezone.utc)
+    at = datetime.datetime.fromtimestamp(list_commits(table)[-1].stat().st_mtime + 0.002, tz=datetime.UTC)
     time.sleep(0.02)
     DeltaTable(str(table)).alter.set_table_properties({"a.user": "was here"}, raise_if_not_exists=False)
     DeltaTable(str(table)).restore(at)

@@ -5,7 +5,7 @@ from __future__ import annotations
 import json
 import re
 from collections.abc import Callable
-from datetime import datetime, timezone
+from datetime import UTC, datetime
 from pathlib import Path
 from typing import TYPE_CHECKING
 
@@ -168,7 +168,7 @@ def test_engines_agree_on_time_travel(cli: Callable[..., CliResult], many_topics
         log = many_topics / name / "silver" / "_delta_log"
         for file in sorted(log.glob("*.json")):
             at = file.stat().st_mtime_ns // 1_000_000 + 1
-            text = datetime.fromtimestamp(at / 1000, tz=timezone.utc).isoformat()
+            text = datetime.fromtimestamp(at / 1000, tz=UTC).isoformat()
             native, through_spark = run_on_both_engines(cli, many_topics, f"latest {name} --at {text} --json")
             assert normalize_output(native) == normalize_output(through_spark)
 
@@ -178,7 +178,7 @@ def test_engines_agree_on_views(cli: Callable[..., CliResult], many_topics: Path
     """Compare all three views now, at a version, snapshot and timestamp, and at points that do not exist."""
     root = copy_topics(many_topics, tmp_path / "lake", topic)
     first = root / topic / "silver" / "_delta_log" / f"{1:020}.json"
-    time = datetime.fromtimestamp(first.stat().st_mtime_ns // 1_000_000 / 1000 + 0.001, tz=timezone.utc).isoformat()
+    time = datetime.fromtimestamp(first.stat().st_mtime_ns // 1_000_000 / 1000 + 0.001, tz=UTC).isoformat()
     points = ["", "--at 0", "--at 1", f"--at {time}", *(["--at first"] if topic in topics.WITH_SNAPSHOTS else [])]
     rows = {}
     for view in (topic, f"{topic}_deleted", f"{topic}_log"):

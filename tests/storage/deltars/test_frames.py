@@ -23,7 +23,7 @@ if TYPE_CHECKING:
     from pyspark.sql import SparkSession
 
 
-UTC = datetime.timezone.utc
+UTC = datetime.UTC
 NUMBERS = itertools.count()
 KEYS, RECORDS = 60, 150
 Maker = Callable[[], Any]

@@ -19,7 +19,7 @@ from lakelog.model.names import TableRef
 from lakelog.storage.deltars.rows import Rows
 from lakelog.storage.deltars.table import Table
 
-EARLY, LATE = (datetime.datetime(2026, 5, day, tzinfo=datetime.timezone.utc) for day in (1, 9))
+EARLY, LATE = (datetime.datetime(2026, 5, day, tzinfo=datetime.UTC) for day in (1, 9))
 TIME = pyarrow.timestamp("us", "UTC")
 LONG, INT, TEXT = DeltaType("long"), DeltaType("integer"), DeltaType("string")
 KEY, VALUE = (

@@ -29,7 +29,7 @@ def test_timestamp_in_any_unit(kind: str) -> None:
     )
     actual = execute_query(connect_duckdb(), query, ()).collect()
     at = WHOLE if kind == "TIMESTAMP_S" else AT
-    at = at.replace(tzinfo=datetime.timezone.utc) if kind == "TIMESTAMPTZ" else at
+    at = at.replace(tzinfo=datetime.UTC) if kind == "TIMESTAMPTZ" else at
     assert actual == [(at, (at,), [at, None], {"k": at}, None)]
 
 

@@ -27,7 +27,7 @@ from lakelog.storage.deltars.stores import explain_unreadable
 from lakelog.storage.deltars.table import Table
 from tests.conftest import CliResult
 
-BEGUN = datetime.datetime(2026, 5, 6, tzinfo=datetime.timezone.utc)
+BEGUN = datetime.datetime(2026, 5, 6, tzinfo=datetime.UTC)
 READS_WITHOUT_CHECKPOINT = Version(deltalake.__version__) >= Version("1.8")
 
 

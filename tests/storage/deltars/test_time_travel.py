@@ -37,7 +37,7 @@ def now() -> int:
 
 
 def test_past_version_beyond_retention_is_rejected(table: TableRef) -> None:
-    day_and_more = datetime.datetime.now(datetime.timezone.utc) - datetime.timedelta(hours=30)
+    day_and_more = datetime.datetime.now(datetime.UTC) - datetime.timedelta(hours=30)
     for point in (0, 1, day_and_more):
         with pytest.raises(NotFound, match="cannot be read any more or does not exist.*86400 seconds") as refused:
             time_travel.open_table_at(table, point, now=now())
@@ -45,7 +45,7 @@ def test_past_version_beyond_retention_is_rejected(table: TableRef) -> None:
     assert time_travel.open_table_at(table, 1, now=now() - 3 * DAY // 2).query_rows("SELECT n FROM t") == [{"n": 1}], (
         "still readable half a day after the commit"
     )
-    for point in (2, datetime.datetime.now(datetime.timezone.utc)):
+    for point in (2, datetime.datetime.now(datetime.UTC)):
         assert time_travel.open_table_at(table, point, now=now() + 90 * DAY).version == 2
     # Registered snapshots are opened like this, without the retention check.
     assert Table(table, 0).query_rows("SELECT n FROM t") == [{"n": 0}]
@@ -106,15 +106,15 @@ def test_in_commit_timestamps_override_file_times(table: TableRef, begun: int | 
         os.utime(file, (when, when))
     for version, when in times.items():
         for later in (0, DAY - 1):
-            at = datetime.datetime.fromtimestamp((when + later) / 1000, tz=datetime.timezone.utc)
+            at = datetime.datetime.fromtimestamp((when + later) / 1000, tz=datetime.UTC)
             assert Table(table).find_version_at(at) == version, (version, later)
     with pytest.raises(NotFound, match="its versions go back to"):
-        Table(table).find_version_at(datetime.datetime.fromtimestamp((times[0] - 2) / 1000, tz=datetime.timezone.utc))
+        Table(table).find_version_at(datetime.datetime.fromtimestamp((times[0] - 2) / 1000, tz=datetime.UTC))
     set_property(path, "delta.enableInCommitTimestamps", "false")
     for file in list_commits(path):
         os.utime(file, (now / 1000 + 90, now / 1000 + 90))
     with pytest.raises(NotFound, match="its versions go back to"):
-        Table(table).find_version_at(datetime.datetime.fromtimestamp(times[2] / 1000, tz=datetime.timezone.utc))
+        Table(table).find_version_at(datetime.datetime.fromtimestamp(times[2] / 1000, tz=datetime.UTC))
 
 
 @pytest.mark.long
@@ -137,7 +137,7 @@ def test_engines_agree_on_in_commit_timestamps(lake: Lake, cli: Callable[..., Cl
         when = (first if int(file.stem) < begun else last) / 1000 + 3600
         os.utime(file, (when, when))
     for at, code in ((first - 1, 5), (first, 0), (last - 1, 0), (last, 0)):
-        text = datetime.datetime.fromtimestamp(at / 1000, tz=datetime.timezone.utc).isoformat()
+        text = datetime.datetime.fromtimestamp(at / 1000, tz=datetime.UTC).isoformat()
         native, through_spark = (
             cli(f"--root {copied} latest t --at {text} --json --engine {engine}") for engine in ("native", "spark")
         )
@@ -156,7 +156,7 @@ def test_engines_agree_on_expired_versions(lake: Lake, clock: Clock, cli: Callab
     lake.spark.sql(f"ALTER TABLE {orders.silver.sql()} SET TBLPROPERTIES ({short})")
     lake = copy_backdated(lake, clock, 30)
     newest = Table(lake.topic("t").silver).version
-    old = (datetime.datetime.now(datetime.timezone.utc) - datetime.timedelta(days=29)).isoformat()
+    old = (datetime.datetime.now(datetime.UTC) - datetime.timedelta(days=29)).isoformat()
     for at, code in (("1", 5), (str(newest - 1), 0), (str(newest), 0), ("kept", 0), (old, 0), ("2001-01-01", 5)):
         native, through_spark = (
             cli(f"--root {lake.root} latest t --at {at} --json --engine {engine}") for engine in ("native", "spark")

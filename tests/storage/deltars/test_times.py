@@ -22,7 +22,7 @@ from tests.storage.deltars.damages import list_data_files
 from tests.table_sizes import set_table_size
 from tests.tables import find_int96_files
 
-UTC = datetime.timezone.utc
+UTC = datetime.UTC
 # The extremes, and values that overflow 64-bit nanoseconds.
 TIMES = [
     datetime.datetime(1, 1, 1, tzinfo=UTC),

@@ -16,7 +16,7 @@ from lakelog.model.config import TopicConfig
 from tests.storage.deltars.damages import list_commits
 from tests.table_sizes import set_table_size
 
-UTC = datetime.timezone.utc
+UTC = datetime.UTC
 AT = datetime.datetime(2026, 5, 6, 12, 0, 0, 1, UTC)
 EVERY = (
     "b BOOLEAN, t TINYINT, s SMALLINT, i INT, l BIGINT, f FLOAT, d DOUBLE, n DECIMAL(10,2),"

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 from dataclasses import replace
-from typing import TypeVar
 
 from lakelog.api.binding.context import TopicContext
 from lakelog.api.operations.publishing import publish_audited
@@ -14,8 +13,6 @@ from lakelog.model.results import Published, Restored
 from lakelog.model.warning import warn
 from lakelog.publishing import state
 from lakelog.storage.local_spark.crashes import translate_crashes
-
-Change = TypeVar("Change", Restored, Reverted)
 
 
 def check_option(publish: object) -> None:
@@ -37,7 +34,7 @@ def publish_change(context: TopicContext) -> Published | None:
         raise
 
 
-def conclude(context: TopicContext, change: Change, *, publish: bool | None) -> Change:
+def conclude[Change: (Restored, Reverted)](context: TopicContext, change: Change, *, publish: bool | None) -> Change:
     """Publish a change, or warn of a stale published table if ``publish`` is None. Without one, name the view."""
     change = replace(change, view=change.view or find_reader_view(context.log))
     if change.dry_run:
