@@ -13,7 +13,7 @@ from __future__ import annotations
 import importlib
 from typing import TYPE_CHECKING, Any
 
-from lakelog import aliases, errors
+from lakelog import errors
 
 if TYPE_CHECKING:
     from lakelog.api.commit_log import CommitLog
@@ -236,6 +236,3 @@ def __getattr__(name: str) -> Any:
 
 def __dir__() -> list[str]:
     return [*__all__, "__version__"]
-
-
-aliases.install()

@@ -5,12 +5,13 @@ from types import SimpleNamespace
 from unittest.mock import Mock
 
 import pytest
+import typer.main
 
-from lakelog.job.commands.parameters import COMMANDS
+from lakelog.cli.main import app
+from lakelog.job.commands.parameters import COMMANDS, _build_parser
 from lakelog.job.config.settings import Settings
 from lakelog.job.entry import run
 from lakelog.model.results import Repaired
-from tests.compatibility.surface import describe_commands
 
 TERMINAL_OPTIONS = {"--json", "--yes", "-y", "--debug"}
 COMMAND_ONLY = {
@@ -20,6 +21,20 @@ COMMAND_ONLY = {
     "check": {"--init", "--folder"},
     "doctor": {"--spark"},
 }
+
+
+def describe_commands():
+    """Return the flags of every CLI command and job."""
+
+    def walk(name, command):
+        options = [parameter for parameter in command.params if parameter.param_type_name == "option"]
+        yield name, sorted(flag for option in options for flag in (*option.opts, *option.secondary_opts))
+        for child_name, child in getattr(command, "commands", {}).items():
+            yield from walk(f"{name} {child_name}", child)
+
+    commands = dict(walk("lakelog", typer.main.get_command(app)))
+    jobs = next(action.choices for action in _build_parser()._actions if action.dest == "verb")
+    return commands | {f"lakelog-job {name}": sorted(job._option_string_actions) for name, job in jobs.items()}
 
 
 @pytest.fixture(scope="module")
