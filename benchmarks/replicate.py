@@ -27,8 +27,8 @@ from benchmarks.measure import measure_block, read_cpu_seconds
 from benchmarks.scheduled import run_job
 from benchmarks.table import Line, show
 from lakelog import Lake, local_session
-from lakelog.job.running import steps
 from lakelog.model.records import as_datetime
+from lakelog.run import steps
 from lakelog.sources.databases import safety_net
 from lakelog.sources.databases.slot_feed import SlotReader
 from lakelog.sources.jdbc.settings import JdbcSettings

@@ -114,9 +114,7 @@ WORKLOADS = {
         partial(load_parquet, keys=1_000_000, changes=10_000, is_in_catalog=True),
         {"latest.upsert.MAX_PREDICATE_OFFSETS": -1},
     ),
-    "new-client": Workload(
-        partial(load_over_connect, keeps_client=False), {"job.running.run.load_findings": do_nothing}
-    ),
+    "new-client": Workload(partial(load_over_connect, keeps_client=False), {"run.run.load_findings": do_nothing}),
     "one-client": Workload(partial(load_over_connect, keeps_client=True), NO_CLONE_REUSE),
     "appends": Workload(append_over_connect, NO_CLONE_REUSE),
 }

@@ -23,7 +23,7 @@ from benchmarks.retained import RetainedFiles
 from benchmarks.table import Line, show
 from benchmarks.weeks_files import COLUMNS, Workload, generate_files
 from lakelog.api.base_lake import system_clock
-from lakelog.job.running import steps
+from lakelog.run import steps
 
 DAY_MS = 86_400_000
 WEEK_MS = 7 * DAY_MS

@@ -24,12 +24,12 @@ from benchmarks.scheduled import SMALL_CHANGES, SMALL_KEYS, check_rows, run_job,
 from benchmarks.table import Line, show
 from lakelog import Lake, local_session
 from lakelog.api.base_lake import system_clock
-from lakelog.job.leases import lease, runs_table
-from lakelog.job.running.steps import COMPACTION_COMMITS
 from lakelog.log.ledger import LedgerEntry, SourceToken
 from lakelog.maintenance.maintain import RECORD_FILE
 from lakelog.metadata.commit_metadata import build_metadata
 from lakelog.model.results import Run
+from lakelog.run.leases import lease, runs_table
+from lakelog.run.steps import COMPACTION_COMMITS
 from lakelog.sources.files.listing import File, fingerprint_file
 from lakelog.storage.deltars.table import Table
 from lakelog.storage.deltars.writing import commit_files

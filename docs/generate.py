@@ -25,9 +25,9 @@ from lakelog.cli.console.help import SECTIONS, group_options, name_value
 from lakelog.cli.main import app
 from lakelog.ingest.options import FILE_OPTIONS, INPUT_OPTIONS
 from lakelog.job.commands.parameters import _build_parser
-from lakelog.job.reporting.report_files import COUNTERS, GAUGES
 from lakelog.model import input_settings, topic_defaults, topic_properties
 from lakelog.model.config import SETTINGS, format_setting
+from lakelog.run.reporting.report_files import COUNTERS, GAUGES
 from lakelog.sources.files.options import FOLDER_OPTIONS
 
 DOCS = Path(__file__).parent

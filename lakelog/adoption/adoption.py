@@ -19,7 +19,6 @@ from lakelog.api.operations import adoption
 from lakelog.api.operations.topics.starting_over import delete_for_adoption
 from lakelog.checks.column_defaults import read_defaults
 from lakelog.errors import InvalidRequest, Refused
-from lakelog.job.config.settings import Settings
 from lakelog.metadata.published_table import locate_history
 from lakelog.model import config
 from lakelog.model.hints import command_hint, name_invocation, name_option, spell_option
@@ -30,6 +29,7 @@ from lakelog.model.results.result import format_warnings
 from lakelog.model.targets import HISTORY
 from lakelog.model.text import format_count
 from lakelog.model.topic_properties import ADOPTED_TABLE, UNSTORED_COLUMNS
+from lakelog.project.settings import Settings
 from lakelog.publishing import ownership, target
 from lakelog.publishing.adoption import count_rows, list_notes
 from lakelog.setup import lost_periods

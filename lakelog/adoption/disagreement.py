@@ -2,14 +2,14 @@
 
 from __future__ import annotations
 
+from lakelog.comparison.causes import LACKS, SKIPPED
+from lakelog.comparison.difference_report import list_examples
+from lakelog.comparison.verdict import Verdict
 from lakelog.errors import GateFailed, join_sentences
 from lakelog.model.hints import name_invocation, spell_option, spell_options
 from lakelog.model.results.databases import ComparedWithTable
 from lakelog.model.text import format_count
 from lakelog.model.topic_log import TopicLog
-from lakelog.publishing.comparison.causes import LACKS, SKIPPED
-from lakelog.publishing.comparison.difference_report import list_examples
-from lakelog.publishing.comparison.verdict import Verdict
 
 UNCHANGED = "The table is unchanged, and the trial goes on."
 CAUSES = (

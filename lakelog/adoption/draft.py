@@ -10,6 +10,9 @@ from lakelog.adoption.flagged_rows import propose_flag
 from lakelog.adoption.left_out import LeftOut
 from lakelog.adoption.mode import resolve_mode
 from lakelog.api.operations import adoption
+from lakelog.comparison.merge_history.commits import read_job_history
+from lakelog.comparison.merge_history.judging import TopicRules
+from lakelog.comparison.merge_history.review import review_history
 from lakelog.errors import NOTHING_WRITTEN, InvalidRequest
 from lakelog.ingest.columns import fold_name
 from lakelog.ingest.inputs.tabular import flatten_type
@@ -22,9 +25,6 @@ from lakelog.model.soft_deletes import Flag
 from lakelog.model.toml_tables import flatten_table
 from lakelog.publishing import target
 from lakelog.publishing.adoption import ExistingTable, examine
-from lakelog.publishing.merge_history.commits import read_job_history
-from lakelog.publishing.merge_history.judging import TopicRules
-from lakelog.publishing.merge_history.review import review_history
 from lakelog.setup import kept_options
 from lakelog.setup.init import NONE, split_names
 from lakelog.setup.keywords import join_names

@@ -7,13 +7,13 @@ from dataclasses import replace
 from typing import TYPE_CHECKING
 
 from lakelog.adoption.draft import Draft
+from lakelog.comparison.merge_history.judging import TopicRules
+from lakelog.comparison.merge_history.review import review_history
 from lakelog.ingest.columns import fold_name
 from lakelog.model.column_settings import CARRYING_SETTINGS
 from lakelog.model.config import INSERT_ONLY_COLUMNS, KEPT_COLUMNS
 from lakelog.model.results import Adopted
 from lakelog.publishing.conversion import to_topic_name
-from lakelog.publishing.merge_history.judging import TopicRules
-from lakelog.publishing.merge_history.review import review_history
 from lakelog.setup.preview import preview_transform
 from lakelog.sources.protocol import Source
 from lakelog.sources.sampled_input import has_tombstone_column

@@ -4,6 +4,8 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING, Any
 
+from lakelog.comparison.applied import Applied, is_passed
+from lakelog.comparison.pairing import SWITCH_HEADER, join_by_key
 from lakelog.errors import NOTHING_WRITTEN, InvalidRequest
 from lakelog.latest import soft_deletes
 from lakelog.latest.fresh import build_records_sql, plan_pinned_query
@@ -15,8 +17,6 @@ from lakelog.model.soft_deletes import Flag
 from lakelog.model.spark_functions import F
 from lakelog.model.topic_log import TopicLog
 from lakelog.model.widening import widen_column
-from lakelog.publishing.comparison.applied import Applied, is_passed
-from lakelog.publishing.comparison.pairing import SWITCH_HEADER, join_by_key
 from lakelog.setup.topic_setup import Dialog, SetupRequest
 
 if TYPE_CHECKING:

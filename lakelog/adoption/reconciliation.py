@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Collection
 from typing import TYPE_CHECKING, Any, NamedTuple
 
+from lakelog.comparison.pairing import SWITCH_HEADER, join_by_key
 from lakelog.errors import Refused
 from lakelog.latest import soft_deletes
 from lakelog.latest.fresh import build_records_sql, plan_pinned_query
@@ -18,7 +19,6 @@ from lakelog.model.text import format_count
 from lakelog.model.topic_log import TopicLog
 from lakelog.model.widening import widen_column
 from lakelog.publishing.alteration import REJECTED
-from lakelog.publishing.comparison.pairing import SWITCH_HEADER, join_by_key
 from lakelog.storage import frames
 from lakelog.storage.joins import hint_shuffle
 

@@ -22,6 +22,10 @@ from lakelog.api.operations.appending.append import append_prepared, read_curren
 from lakelog.api.operations.appending.checklist import COPIED_ROW_CHECKS
 from lakelog.api.operations.publishing import publish_audited, require_audit
 from lakelog.api.topic import Topic
+from lakelog.comparison.difference_report import advise_on_stamps, describe_ties, report_differences
+from lakelog.comparison.differences import Differences
+from lakelog.comparison.scope import NO_SOURCES, Scope
+from lakelog.comparison.verdict import Group, Verdict, judge
 from lakelog.errors import InvalidRequest
 from lakelog.ingest.inputs.opening import FileOptions
 from lakelog.latest.erasure import erased_keys
@@ -43,10 +47,6 @@ from lakelog.model.warning import warn
 from lakelog.model.widening import add_fields, order_fields, plan_type_changes
 from lakelog.publishing import columns, publish, state, target
 from lakelog.publishing.adoption import ExistingTable
-from lakelog.publishing.comparison.difference_report import advise_on_stamps, describe_ties, report_differences
-from lakelog.publishing.comparison.differences import Differences
-from lakelog.publishing.comparison.scope import NO_SOURCES, Scope
-from lakelog.publishing.comparison.verdict import Group, Verdict, judge
 from lakelog.storage import filesystem, frames, table_properties, tables
 
 if TYPE_CHECKING:

@@ -12,7 +12,7 @@ def command() -> int:
         from lakelog.cli.main import main
     except KeyboardInterrupt:
         from lakelog.cli.console import output
-        from lakelog.job.interrupt import Interrupted
+        from lakelog.run.interrupt import Interrupted
 
         stopped = Interrupted(signal.SIGINT)
         output.print_failure(stopped, as_json="--json" in sys.argv)

@@ -27,7 +27,7 @@ from lakelog.model.toml_text import format_key, format_value
 from lakelog.model.topic_defaults import choose_for_history
 
 if TYPE_CHECKING:
-    from lakelog.setup.draft import ConfigDraft
+    from lakelog.project.draft import ConfigDraft
 
 commands = typer.Typer()
 
@@ -117,8 +117,8 @@ def adopt(
     options of init, and is added to lakelog.toml. To resume after an interruption, repeat the command.
     """
     from lakelog.adoption.adoption import Adoption, AdoptionOptions
+    from lakelog.project.draft import ConfigDraft
     from lakelog.setup import keywords
-    from lakelog.setup.draft import ConfigDraft
     from lakelog.setup.init import NONE, Choices
     from lakelog.setup.topic_setup import SetupRequest
     from lakelog.sources.locations import describe_source

@@ -32,7 +32,7 @@ def apply(
     if not settings.databases:
         settings.select_topics(topic)
     lake = call.lake(creating=True, sources=settings.list_streams(), brief=not settings.list_streams())
-    from lakelog.job.running.databases import apply_settings
+    from lakelog.run.databases import apply_settings
 
     call.print_result(apply_settings(lake, settings, topic, dry_run=flags.dry_run), print_applied)
 

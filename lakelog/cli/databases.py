@@ -69,9 +69,9 @@ def replicate(
     """
     from lakelog.cli.console import root
     from lakelog.cli.console.run_progress import TerminalCaller
-    from lakelog.job.running.databases import apply_settings
-    from lakelog.job.running.preparation import RunOptions
-    from lakelog.job.running.start import list_runs, start_run
+    from lakelog.run.databases import apply_settings
+    from lakelog.run.preparation import RunOptions
+    from lakelog.run.start import list_runs, start_run
     from lakelog.setup.replicate import Draft, build_section, choose_name
     from lakelog.sources.jdbc.catalog import list_tables
 

@@ -15,8 +15,8 @@ from typing import NamedTuple
 
 from lakelog.cli.console import output
 from lakelog.errors import GateFailed, InvalidRequest, LakelogError
-from lakelog.job.config.settings import CONFIG_FILE
 from lakelog.model.hints import quote_argument
+from lakelog.project.settings import CONFIG_FILE
 
 # A JVM that runs for a minute spends most of it on JIT compilation. Use only the fast compiler.
 FAST_JIT_OPTION = "-XX:TieredStopAtLevel=1"

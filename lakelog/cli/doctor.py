@@ -16,11 +16,11 @@ from typing import TYPE_CHECKING
 from lakelog.cli.console import output
 from lakelog.cli.console import root as lake_root
 from lakelog.errors import UNSUPPORTED_FEATURE, LakelogError, NotReady
-from lakelog.job.config.settings import Settings
 from lakelog.model.checks import Check, build_report, list_failed
 from lakelog.model.hints import cli_hint
 from lakelog.model.names import get_scheme
 from lakelog.model.text import Diagnosis, format_count, format_size, hints_for_topic
+from lakelog.project.settings import Settings
 from lakelog.sources.kafka.diagnosis import check_source
 from lakelog.sources.kafka.settings import KafkaSettings
 from lakelog.storage import databricks_connect, object_store

@@ -66,9 +66,9 @@ def init(
     In a catalog, --set publish.table=false leaves out the published table, and readers query the topic's view.
     """
     from lakelog.latest.views import find_reader_view
+    from lakelog.project.draft import ConfigDraft
     from lakelog.publishing import target
     from lakelog.setup import keywords
-    from lakelog.setup.draft import ConfigDraft
     from lakelog.setup.init import Choices
     from lakelog.setup.setup_plan import Initialization, preview_plan
     from lakelog.setup.topic_setup import SetupRequest

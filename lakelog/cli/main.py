@@ -42,8 +42,8 @@ from lakelog.cli.console.help import CommandGroup
 from lakelog.cli.console.input import open_stdin
 from lakelog.cli.topics import lakes, topics
 from lakelog.errors import InvalidRequest, LakelogWarning
-from lakelog.job.interrupt import Signals
 from lakelog.model.text import command_line_hints
+from lakelog.run.interrupt import Signals
 from lakelog.storage.local_spark.crashes import translate_crashes
 
 app = typer.Typer(

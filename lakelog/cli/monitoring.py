@@ -20,8 +20,8 @@ from lakelog.model.text import format_count
 if TYPE_CHECKING:
     from lakelog.api.base_lake import BaseLake
     from lakelog.api.topic import Topic
-    from lakelog.job.reporting.freshness import Freshness
     from lakelog.model.results import TopicStatus
+    from lakelog.run.reporting.freshness import Freshness
 
 commands = typer.Typer()
 
@@ -40,11 +40,11 @@ def status(
 
     For named topics, also show the ordering rule, offsets, storage, the last quality check and the cleaner's backlog.
     """
-    from lakelog.job.reporting.freshness import read_freshness
+    from lakelog.run.reporting.freshness import read_freshness
 
     if html is not None:
         from lakelog.cli.html import charts
-        from lakelog.job.reporting import report_files
+        from lakelog.run.reporting import report_files
 
         report_files.require_writable("--html", html)
         charts.require_matplotlib()

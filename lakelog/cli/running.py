@@ -13,12 +13,12 @@ from lakelog.cli.console.context import CommandContext, Inputs, OptionalTopic, r
 from lakelog.cli.console.progress import show_progress
 from lakelog.errors import InvalidRequest
 from lakelog.job.commands.flags import RunFlags
-from lakelog.job.config.source_options import select_sources
 from lakelog.model.text import drop_subject, format_count
+from lakelog.project.source_options import select_sources
 
 if TYPE_CHECKING:
-    from lakelog.job.running.run_all import RunSummary
     from lakelog.model.results import Run
+    from lakelog.run.run_all import RunSummary
 
 commands = typer.Typer()
 From = Annotated[
@@ -66,8 +66,8 @@ def run(
     With --every, a topic that fails is retried, and Ctrl-C or SIGTERM ends the command with code 0.
     """
     from lakelog.cli.console.run_progress import TerminalCaller
-    from lakelog.job.config.settings import get_root_override
-    from lakelog.job.running.start import list_runs, start_run
+    from lakelog.project.settings import get_root_override
+    from lakelog.run.start import list_runs, start_run
 
     if all_topics == (topic is not None):
         raise InvalidRequest("Specify either a TOPIC or --all.")

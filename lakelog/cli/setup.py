@@ -21,7 +21,7 @@ from lakelog.model.toml_tables import NonEmpty
 from lakelog.sources.files.options import FOLDER_OPTIONS
 
 if TYPE_CHECKING:
-    from lakelog.setup.draft import ConfigDraft
+    from lakelog.project.draft import ConfigDraft
     from lakelog.setup.setup_plan import Course, SetupPlan, Store
     from lakelog.setup.topic_setup import Dialog, SetupRequest
 
@@ -83,7 +83,7 @@ class SourceFlags(Flags):
 
 def parse_source_options(flags: SourceFlags, inputs: Inputs, *assignments: str, **own: object) -> dict[str, Any]:
     """Return the settings of a source. A command can add ``NAME=VALUE`` assignments, and its ``own`` options."""
-    from lakelog.job.config.settings import to_toml_types
+    from lakelog.project.settings import to_toml_types
     from lakelog.setup import keywords
 
     assigned = parse_settings([*(flags.source_option or ()), *assignments], "--source-option")

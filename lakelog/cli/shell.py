@@ -28,9 +28,9 @@ from lakelog.cli.statements import (
     split_statements,
 )
 from lakelog.errors import InvalidRequest, LakelogError, NotReady
-from lakelog.job.interrupt import Signals
 from lakelog.model.config import did_you_mean
 from lakelog.model.queries import ALLOWED_KEYWORDS, ALLOWED_STATEMENTS, strip_leading_comments
+from lakelog.run.interrupt import Signals
 from lakelog.storage.local_spark.prerequisites import get_cache_dir
 
 if TYPE_CHECKING:

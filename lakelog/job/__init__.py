@@ -1,1 +1,1 @@
-"""Scheduled work: the ``lakelog-job`` entry point, ``lakelog.toml``, and runs with their leases and reports."""
+"""The ``lakelog-job`` entry point and its commands."""

@@ -12,9 +12,9 @@ from lakelog.api.binding.warning_log import print_warnings
 from lakelog.errors import LakelogError
 from lakelog.job.commands.commands import Outcome, build_failure, run_command
 from lakelog.job.commands.parameters import HelpShown, parse
-from lakelog.job.config.invocation import address_advice
-from lakelog.job.interrupt import Interrupted, Signals
 from lakelog.model.text import command_line_hints
+from lakelog.project.invocation import address_advice
+from lakelog.run.interrupt import Interrupted, Signals
 
 
 class JobFailed(Exception):

@@ -388,8 +388,8 @@ class Lake(BaseLake):
             reports = lake.run("lakelog.toml", parallel=4)
         """
         self._context.require_session("run")
-        from lakelog.job.running.preparation import RunOptions
         from lakelog.lake import notebook
+        from lakelog.run.preparation import RunOptions
 
         options = RunOptions(
             topic,

@@ -12,17 +12,17 @@ from lakelog.api.base_lake import BaseLake
 from lakelog.errors import InvalidConfig, LakelogError, extend_message
 from lakelog.job.commands.compare import compare_topics
 from lakelog.job.commands.flags import CompareFlags as CompareFlags
-from lakelog.job.config.settings import Settings, load, parse_mapping
-from lakelog.job.reporting.cycles import Cycle
-from lakelog.job.running.databases import apply_settings
-from lakelog.job.running.preparation import Caller, RunOptions
-from lakelog.job.running.run_all import RunSummary
-from lakelog.job.running.start import list_runs, start_run
 from lakelog.model.declarations import Applied
 from lakelog.model.results import Run
 from lakelog.model.results.databases import Compared
 from lakelog.model.text import hints_for_config
 from lakelog.model.warning import log_warning
+from lakelog.project.settings import Settings, load, parse_mapping
+from lakelog.run.databases import apply_settings
+from lakelog.run.preparation import Caller, RunOptions
+from lakelog.run.reporting.cycles import Cycle
+from lakelog.run.run_all import RunSummary
+from lakelog.run.start import list_runs, start_run
 
 Config = str | os.PathLike[str] | Mapping[str, Any] | None
 

@@ -31,7 +31,7 @@ BROADCAST_MAX_ROWS = 1_000_000
 # Keys and values, where their size is known:
 BROADCAST_MAX_BYTES = 64 << 20
 
-# A run tunes Java for a brief process up to this much work, in bytes of Parquet; see job/running/workload.py.
+# A run tunes Java for a brief process up to this much work, in bytes of Parquet; see run/workload.py.
 # The optimizing compiler pays for itself from about 1.5 million new rows of seven columns.
 BRIEF_MAX_BYTES = 64 << 20
 

@@ -5,10 +5,10 @@ from __future__ import annotations
 from collections.abc import Callable, Mapping, Sequence
 from typing import TYPE_CHECKING, Any
 
-from lakelog.job.config.settings import Settings
 from lakelog.model.dependencies import AFTER, Dependencies
+from lakelog.project.draft import ConfigDraft
+from lakelog.project.settings import Settings
 from lakelog.setup import init, kept_options, topic_setup
-from lakelog.setup.draft import ConfigDraft
 from lakelog.setup.replacement import Replacement
 from lakelog.setup.setup_plan import Section, Store
 from lakelog.setup.topic_setup import SetupRequest

@@ -11,13 +11,13 @@ from typing import Any
 
 from lakelog.errors import NOTHING_WRITTEN, InvalidConfig, InvalidRequest
 from lakelog.ingest.messages.decoding import normalize_decode
-from lakelog.job.config.settings import to_toml_types
-from lakelog.job.config.source_options import parse_decode_option
 from lakelog.model import config, soft_deletes
 from lakelog.model.config import did_you_mean
 from lakelog.model.toml_tables import SettingType, flatten_table
 from lakelog.model.toml_text import format_value
 from lakelog.model.transform import TRANSFORM_ARGS
+from lakelog.project.settings import to_toml_types
+from lakelog.project.source_options import parse_decode_option
 from lakelog.setup.init import NONE
 from lakelog.sources.configured import COMMON_SETTINGS
 from lakelog.sources.files.options import FOLDER_OPTIONS

@@ -15,7 +15,6 @@ from lakelog.ingest.columns import fold_name
 from lakelog.ingest.inputs.tabular import flatten_type, flatten_types
 from lakelog.ingest.messages.options import READ_LOGICAL_TYPES
 from lakelog.ingest.messages.shapes import NUMBERS
-from lakelog.job.config.settings import Settings, parse_mapping
 from lakelog.model.declarations import TopicDeclaration
 from lakelog.model.dependencies import AFTER
 from lakelog.model.names import check_topic_name, quote_identifier
@@ -25,6 +24,7 @@ from lakelog.model.text import hints_for_config
 from lakelog.model.topic_properties import SETTLED
 from lakelog.model.transform import INPUT_TYPES, TRANSFORM, TRANSFORM_ARGS, Transform, digest_arguments
 from lakelog.model.warning import warn
+from lakelog.project.settings import Settings, parse_mapping
 from lakelog.setup.init import ADJUSTABLE, NONE, Choices, split_names
 from lakelog.setup.kept_options import CHOICES, keep_options, warn_of_dropped
 from lakelog.setup.keywords import KEYWORDS, parse_source_keywords, parse_topic_settings

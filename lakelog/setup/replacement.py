@@ -18,7 +18,6 @@ from lakelog.api.operations.topics.declarations import check_creation
 from lakelog.api.operations.topics.inheritance import Inheritance
 from lakelog.api.operations.topics.starting_over import build_erasure_properties
 from lakelog.errors import NOTHING_WRITTEN, InvalidRequest
-from lakelog.job.config.settings import Settings
 from lakelog.latest.erasure import erased_keys
 from lakelog.latest.erasure.erased_inputs import has_unrecorded_limits
 from lakelog.latest.views import find_reader_view
@@ -42,6 +41,7 @@ from lakelog.model.topic_properties import (
     Operation,
     select_kept,
 )
+from lakelog.project.settings import Settings
 from lakelog.publishing import ownership, publish, target
 from lakelog.publishing.state import read_table_state
 from lakelog.setup import kept_options, lost_periods

@@ -12,7 +12,7 @@ from lakelog.errors import NOTHING_WRITTEN, InvalidConfig
 from lakelog.model.config import parse
 from lakelog.model.hints import cli_hint
 from lakelog.model.toml_text import format_value
-from lakelog.setup.draft import ConfigDraft
+from lakelog.project.draft import ConfigDraft
 from lakelog.setup.keywords import parse_topic_settings
 from lakelog.sources.jdbc.connection import JdbcConnection
 

@@ -14,14 +14,14 @@ from typing import TYPE_CHECKING, Any
 
 from lakelog.api.operations.topics.declarations import apply_declarations
 from lakelog.errors import InvalidRequest
-from lakelog.job.config.after import require_known
-from lakelog.job.config.settings import Settings
 from lakelog.model import soft_deletes
 from lakelog.model.config import ALL_VECTORS
 from lakelog.model.dependencies import Dependencies
 from lakelog.model.results.previews import TransformPreview
 from lakelog.model.toml_tables import flatten_table
 from lakelog.model.topic_defaults import choose_for_history
+from lakelog.project.after import require_known
+from lakelog.project.settings import Settings
 from lakelog.setup import history_setup, kept_options, kept_settings, lookups, source_flag
 from lakelog.setup.init import split_names
 from lakelog.setup.preview import preview_transform

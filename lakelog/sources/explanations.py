@@ -12,7 +12,7 @@ from lakelog.sources.protocol import Source
 
 if TYPE_CHECKING:
     from lakelog.api.topic import Topic
-    from lakelog.publishing.comparison.differences import Differences
+    from lakelog.comparison.differences import Differences
 
 
 def explain_differences(topic: Topic, sources: Sequence[Source], differences: Differences) -> list[str]:

@@ -25,9 +25,9 @@ if TYPE_CHECKING:
     from pyspark.sql import SparkSession
 
     from lakelog.api.topic import Topic
+    from lakelog.comparison.differences import Differences
     from lakelog.log.stored_rows import LedgerRow
     from lakelog.model.topic_log import TopicLog
-    from lakelog.publishing.comparison.differences import Differences
     from lakelog.sources.replay import Replay
     from lakelog.sources.sample import Sampler
 

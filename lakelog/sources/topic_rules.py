@@ -6,13 +6,13 @@ import functools
 from collections.abc import Callable, Collection, Sequence
 from dataclasses import replace
 
+from lakelog.comparison.merge_history.judging import TopicRules
+from lakelog.comparison.scope import Scope
 from lakelog.latest.soft_deletes import find_flag
 from lakelog.model.column_settings import select_columns
 from lakelog.model.config import INSERT_ONLY_COLUMNS, KEPT_COLUMNS, UNPUBLISHED_COLUMNS
 from lakelog.model.mapping import parse_output_name
 from lakelog.model.topic_log import TopicLog
-from lakelog.publishing.comparison.scope import Scope
-from lakelog.publishing.merge_history.judging import TopicRules
 from lakelog.sources.files.settings import DirectorySettings
 from lakelog.sources.protocol import Source
 from lakelog.sources.sampled_input import has_tombstone_column

@@ -16,6 +16,7 @@ from typing import TYPE_CHECKING
 from lakelog.api.operations.appending.append import open_source
 from lakelog.api.operations.appending.parsing import parse_input
 from lakelog.checks.column_defaults import read_defaults
+from lakelog.comparison.scope import Scope
 from lakelog.ingest.columns import list_names
 from lakelog.ingest.inputs.tabular import TabularInput
 from lakelog.ingest.request import RecordSource
@@ -27,7 +28,6 @@ from lakelog.model.config import KEPT_COLUMNS
 from lakelog.model.records import Types
 from lakelog.model.spark_functions import F
 from lakelog.model.transform import Deliveries
-from lakelog.publishing.comparison.scope import Scope
 from lakelog.sources.protocol import Source
 from lakelog.sources.replay import Replay
 from lakelog.sources.sampled_input import open_sample, skip_unreadable

@@ -4,7 +4,7 @@ import random
 
 import pytest
 
-from lakelog.publishing.comparison.causes import KEY_FACTS, RULES, Facts, decide, find_rule
+from lakelog.comparison.causes import KEY_FACTS, RULES, Facts, decide, find_rule
 
 SHOWS = "has_row shows_record is_explained"
 OUTDATED = f"{SHOWS} is_older"

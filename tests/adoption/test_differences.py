@@ -7,12 +7,12 @@ import pytest
 from deltalake import write_deltalake
 
 from lakelog import InvalidRequest, Lake, NotFound
+from lakelog.comparison import pairing
+from lakelog.comparison.scope import NO_SOURCES
+from lakelog.comparison.verdict import judge
 from lakelog.job import entry
 from lakelog.log.ledger import LedgerEntry, SourceToken
 from lakelog.model.names import TableRef
-from lakelog.publishing.comparison import pairing
-from lakelog.publishing.comparison.scope import NO_SOURCES
-from lakelog.publishing.comparison.verdict import judge
 from lakelog.storage import frames
 from tests.job.catalogs import create_schema
 from tests.platforms.connect_server import connect_to

@@ -8,7 +8,7 @@ from pathlib import Path
 
 import pytest
 
-from lakelog.job.config.settings import load
+from lakelog.project.settings import load
 from tests.ingest.transforms.shop import write
 
 pytestmark = [pytest.mark.long, pytest.mark.classic("The CLI starts its own session")]

@@ -4,7 +4,7 @@ import datetime
 
 import pytest
 
-from lakelog.publishing.merge_history.commits import classify_commits
+from lakelog.comparison.merge_history.commits import classify_commits
 
 COMMITS = {
     "create": ("CREATE OR REPLACE TABLE AS SELECT", {}),

@@ -6,12 +6,12 @@ import pyarrow
 import pytest
 from deltalake import DeltaTable, write_deltalake
 
+from lakelog.comparison.merge_history.commits import classify_commits, read_job_history
+from lakelog.comparison.merge_history.conditions import parse_condition
+from lakelog.comparison.merge_history.judging import TopicRules
+from lakelog.comparison.merge_history.review import review_history
 from lakelog.model.names import TableRef
 from lakelog.publishing.definition import Definition
-from lakelog.publishing.merge_history.commits import classify_commits, read_job_history
-from lakelog.publishing.merge_history.conditions import parse_condition
-from lakelog.publishing.merge_history.judging import TopicRules
-from lakelog.publishing.merge_history.review import review_history
 from tests.adoption.shop import read_version
 
 COLUMNS = {"id": "int", "state": "string", "rev": "int", "unit price": "double", "hash": "string"}

@@ -5,10 +5,10 @@ import json
 import pytest
 
 from lakelog import InvalidRequest
+from lakelog.comparison.merge_history.commits import classify_commits
+from lakelog.comparison.merge_history.judging import TopicRules
+from lakelog.comparison.merge_history.review import review_history
 from lakelog.model.config import ALL_VECTORS
-from lakelog.publishing.merge_history.commits import classify_commits
-from lakelog.publishing.merge_history.judging import TopicRules
-from lakelog.publishing.merge_history.review import review_history
 from tests.adoption.test_ordinary_jobs import Bronze
 from tests.adoption.test_planted_mistakes import FLAGGING, Case, open_shop, run_job
 

@@ -13,7 +13,7 @@ NO_SPARK = """
 import sys
 from lakelog.storage import session
 def started(*a, **k): raise SystemExit("Spark was started")
-from lakelog.job.config import settings
+from lakelog.project import settings
 settings.local_session = started
 from lakelog.cli.console import root
 from lakelog.cli.main import main

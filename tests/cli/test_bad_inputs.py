@@ -602,7 +602,7 @@ def test_cases_are_unique() -> None:
 @pytest.mark.long
 @pytest.mark.parametrize("group", ["ROOTS", "TOPICS", "FLAGS", "FILES", "SQL", "CONFIG"])
 def test_rejected_without_spark(group: str, inside: Path, cli: Cli, monkeypatch: pytest.MonkeyPatch) -> None:
-    from lakelog.job.config import settings
+    from lakelog.project import settings
 
     monkeypatch.setattr(settings, "local_session", lambda **_: pytest.fail("Spark was asked for"))
     for case in globals()[group]:

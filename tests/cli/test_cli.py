@@ -22,7 +22,7 @@ from lakelog.cli import demo
 from lakelog.cli import doctor as doctor_module
 from lakelog.cli.console import output
 from lakelog.errors import InvalidConfig
-from lakelog.job.config.settings import Settings, load
+from lakelog.project.settings import Settings, load
 from tests.conftest import CliResult
 from tests.docs.pages import find_block, read_page
 

@@ -13,7 +13,7 @@ from pathlib import Path
 import pytest
 
 from lakelog.cli import doctor
-from lakelog.job.config.settings import Settings
+from lakelog.project.settings import Settings
 from tests.conftest import CliResult
 
 CORE_ONLY = """

@@ -7,10 +7,10 @@ import pytest
 
 from lakelog import Lake
 from lakelog.cli.console.status import describe_state, format_backlog, format_unpublished
-from lakelog.job.reporting.freshness import Freshness, read_freshness
-from lakelog.job.reporting.report_files import format_metrics
 from lakelog.model.config import TopicConfig
 from lakelog.model.results import PublishedStatus, TopicStatus
+from lakelog.run.reporting.freshness import Freshness, read_freshness
+from lakelog.run.reporting.report_files import format_metrics
 from lakelog.sources.configured import DirectorySource
 from lakelog.sources.kafka.watch import translate_options
 from tests.job.idle_lakes import unpack

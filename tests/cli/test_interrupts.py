@@ -139,7 +139,7 @@ def test_signal_while_reading_stdin(tmp_path: Path, spark: object) -> None:
 
 def test_signal_in_finalizer_is_repeated(monkeypatch: pytest.MonkeyPatch) -> None:
     """Python swallows an exception that a signal handler raises inside a finalizer."""
-    from lakelog.job import interrupt
+    from lakelog.run import interrupt
 
     monkeypatch.setattr(interrupt, "REPEAT_SECONDS", 0.2)
     signals, ended = interrupt.Signals(), []
@@ -159,7 +159,7 @@ def test_signal_in_finalizer_is_repeated(monkeypatch: pytest.MonkeyPatch) -> Non
 
 def test_shutdown_and_report_are_not_interrupted(monkeypatch: pytest.MonkeyPatch) -> None:
     """Both may take longer than the interval at which a running command is interrupted again."""
-    from lakelog.job import interrupt
+    from lakelog.run import interrupt
     from lakelog.storage.workarounds import stopping
 
     monkeypatch.setattr(interrupt, "REPEAT_SECONDS", 0.1)
@@ -220,7 +220,7 @@ def test_signal_prints_no_traceback(scenario: str) -> None:
     script = f"""
 import signal, sys
 from lakelog.cli.main import app, main
-from lakelog.job.interrupt import Signals
+from lakelog.run.interrupt import Signals
 {scenario}
 signals = Signals()
 app.command("work")(lambda: work(signals))

@@ -16,7 +16,7 @@ from pyspark.sql import SparkSession
 from lakelog import Invalid, InvalidRequest, Lake, NotReady
 from lakelog.cli import doctor
 from lakelog.cli.console import root
-from lakelog.job.config.settings import Settings
+from lakelog.project.settings import Settings
 from tests.cli.processes import NO_SPARK
 from tests.conftest import CliResult
 from tests.printed import drop_lake_options
@@ -103,7 +103,7 @@ EARLY = [
 def test_early_errors_do_not_start_spark(
     call: str, code: int, fragment: str, place: Path, cli: Cli, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    from lakelog.job.config import settings
+    from lakelog.project import settings
 
     monkeypatch.chdir(place)
     monkeypatch.setattr(settings, "local_session", lambda **_: pytest.fail("Spark was started"))

@@ -15,7 +15,7 @@ from lakelog.cli.console.context import CommandContext
 from lakelog.cli.main import main
 from lakelog.cli.shell import Shell
 from lakelog.cli.statements import split_first_statement, split_statements
-from lakelog.job.interrupt import Signals
+from lakelog.run.interrupt import Signals
 from tests.cli.processes import empty
 from tests.conftest import NOON, CliResult
 

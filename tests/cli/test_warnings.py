@@ -83,7 +83,7 @@ def test_report_that_cannot_be_written(stored, cli, tmp_path, monkeypatch):
     def fail(file, content):
         raise OSError("No space left on device")
 
-    monkeypatch.setattr("lakelog.job.reporting.report_files.write", fail)
+    monkeypatch.setattr("lakelog.run.reporting.report_files.write", fail)
     result = cli(f"--root {stored.root} run absent --report {tmp_path}/run.json --metrics-file {tmp_path}/run.prom")
     assert result.code == 5
     assert "Warning: cannot write the report" in result.err and "Warning: cannot write the metrics" in result.err

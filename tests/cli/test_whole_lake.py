@@ -8,7 +8,7 @@ import pytest
 
 from lakelog import Lake, PartitionStatus, TopicStatus
 from lakelog.cli.console.status import print_status
-from lakelog.job.config.settings import load
+from lakelog.project.settings import load
 
 
 def read_live(lake, name):

@@ -15,9 +15,9 @@ import pytest
 
 from lakelog import Lake
 from lakelog.errors import NotFound
-from lakelog.job.config.settings import Settings
-from lakelog.job.interrupt import Interrupted
-from lakelog.job.leases.runs_table import get_runs_table, record
+from lakelog.project.settings import Settings
+from lakelog.run.interrupt import Interrupted
+from lakelog.run.leases.runs_table import get_runs_table, record
 from lakelog.storage.deltars.stores import use_settings
 from lakelog.storage.deltars.table import Table
 from tests.cluster.servers import ACCESS, BUCKET, REGION, SECRET, Store, run_moto
@@ -156,6 +156,6 @@ def test_interrupted_run_is_recorded_on_s3_without_spark(
     )
 
     use_settings({**store.spark, "spark.hadoop.fs.s3a.endpoint": "http://127.0.0.1:1"}, s3_writer="")
-    monkeypatch.setattr("lakelog.job.leases.runs_table.WRITE_TIMEOUT_SECONDS", 1.0)
+    monkeypatch.setattr("lakelog.run.leases.runs_table.WRITE_TIMEOUT_SECONDS", 1.0)
     silent = fail_to_start(store.root, "orders", Interrupted(signal.SIGTERM))
     assert "timed out after 1 seconds" in str(silent.recorded)

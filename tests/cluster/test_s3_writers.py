@@ -16,7 +16,7 @@ import pytest
 from deltalake import write_deltalake
 
 from lakelog import Lake, Topic
-from lakelog.job.config.settings import Settings
+from lakelog.project.settings import Settings
 from lakelog.sources.files import listing
 from lakelog.storage.deltars.stores import get_storage_options, use_settings
 from lakelog.storage.deltars.table import Table

@@ -28,10 +28,10 @@ from lakelog import Conflict, Damaged, InvalidRequest, Lake, NotFound, NotReady
 from lakelog.api.base_lake import system_clock
 from lakelog.cli import doctor
 from lakelog.ingest.files.parquet import read_footers
-from lakelog.job.config.settings import Settings
-from lakelog.job.leases import lease, runs_table
-from lakelog.job.running.engines import open_native
 from lakelog.model.names import TableRef
+from lakelog.project.settings import Settings
+from lakelog.run.engines import open_native
+from lakelog.run.leases import lease, runs_table
 from lakelog.sources.files.directory import DirectorySource
 from lakelog.sources.files.listing import list_files
 from lakelog.storage import commit_cache, commit_file

@@ -8,10 +8,10 @@ import pytest
 
 from lakelog import Lake
 from lakelog.errors import Conflict, Damaged
-from lakelog.job.running import steps
-from lakelog.job.running.steps import StepResult
 from lakelog.model.cleaning_policy import PartitionLog, Segment, decide
 from lakelog.model.config import TopicConfig
+from lakelog.run import steps
+from lakelog.run.steps import StepResult
 from tests.compaction.topics import DAY
 from tests.job.idle_lakes import unpack
 from tests.job.runs import run

@@ -11,7 +11,7 @@ from pathlib import Path
 
 import pytest
 
-from lakelog.job.config.settings import Settings
+from lakelog.project.settings import Settings
 from tests.docs.pages import PAGES, ROOT, matches, parse_blocks, read_page, split_commands
 from tests.storage.deltars.commands import list_engine_commands
 

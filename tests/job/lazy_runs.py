@@ -4,10 +4,10 @@ from __future__ import annotations
 
 import os
 
-from lakelog.job.interrupt import Signals
-from lakelog.job.running import steps
-from lakelog.job.running.engines import Engines, open_native
-from lakelog.job.running.run import QUIET, RunRequest, execute, record
+from lakelog.run import steps
+from lakelog.run.engines import Engines, open_native
+from lakelog.run.interrupt import Signals
+from lakelog.run.run import QUIET, RunRequest, execute, record
 from tests.sources.inputs import write
 
 

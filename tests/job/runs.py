@@ -10,12 +10,12 @@ import pyarrow
 from deltalake import write_deltalake
 
 from lakelog import Lake
-from lakelog.job.config.settings import Settings
-from lakelog.job.interrupt import Signals
-from lakelog.job.leases import runs_table
-from lakelog.job.running.preparation import Caller, RunOptions
-from lakelog.job.running.start import start_run
 from lakelog.model.results import Run
+from lakelog.project.settings import Settings
+from lakelog.run.interrupt import Signals
+from lakelog.run.leases import runs_table
+from lakelog.run.preparation import Caller, RunOptions
+from lakelog.run.start import start_run
 from lakelog.sources.protocol import Source
 from lakelog.storage import tables
 

@@ -11,18 +11,18 @@ from deltalake import DeltaTable
 
 from lakelog import InvalidConfig, Lake
 from lakelog.job import entry
-from lakelog.job.config.settings import load, parse_mapping
-from lakelog.job.leases import lease
-from lakelog.job.leases.holder import LeaseHolder
-from lakelog.job.running import ordering, steps
-from lakelog.job.running.databases import apply_settings
-from lakelog.job.running.ordering import judge_lease
-from lakelog.job.running.preparation import RunOptions
-from lakelog.job.running.start import start_run
-from lakelog.job.running.steps import StepResult
 from lakelog.metadata.pause import format_pause
 from lakelog.model.names import TableRef
 from lakelog.model.topic_properties import PAUSED
+from lakelog.project.settings import load, parse_mapping
+from lakelog.run import ordering, steps
+from lakelog.run.databases import apply_settings
+from lakelog.run.leases import lease
+from lakelog.run.leases.holder import LeaseHolder
+from lakelog.run.ordering import judge_lease
+from lakelog.run.preparation import RunOptions
+from lakelog.run.start import start_run
+from lakelog.run.steps import StepResult
 from tests.job.idle_lakes import PRICES, WEBHOOK, configure, count_commits, unpack
 from tests.job.test_continuous import Loop
 from tests.job.webhooks import receive_alerts

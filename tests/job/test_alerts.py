@@ -3,8 +3,8 @@
 import pytest
 
 from lakelog import InvalidConfig
-from lakelog.job.config.settings import load
-from lakelog.job.reporting.alerts import build_body
+from lakelog.project.settings import load
+from lakelog.run.reporting.alerts import build_body
 from tests.job.idle_lakes import PRICES, WEBHOOK, configure, unpack
 from tests.job.webhooks import SECRET_PATH, receive_alerts
 

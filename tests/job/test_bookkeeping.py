@@ -11,9 +11,9 @@ from deltalake import DeltaTable
 
 from lakelog import Conflict, Lake
 from lakelog.api.binding.lake_table import NEW_LAKE_DEFAULTS
-from lakelog.job.leases import lease, runs_table
-from lakelog.job.running.run import build_unstarted
 from lakelog.maintenance import small_files
+from lakelog.run.leases import lease, runs_table
+from lakelog.run.run import build_unstarted
 from lakelog.sources.configured import DirectorySource
 from lakelog.storage.deltars import writing
 from tests.interleaving import run_before_first_call

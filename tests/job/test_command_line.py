@@ -10,7 +10,7 @@ import pytest
 
 from lakelog import Lake
 from lakelog.errors import InvalidConfig
-from lakelog.job.config.settings import load
+from lakelog.project.settings import load
 from tests.conftest import CliResult
 from tests.sources.inputs import write
 

@@ -16,15 +16,15 @@ import pytest
 
 from lakelog import Damaged, GateFailed, InvalidRecords, InvalidRequest, Lake, NotReady
 from lakelog.ingest.values.conversion import build_type_error
-from lakelog.job.config.settings import load
-from lakelog.job.leases import runs_table
-from lakelog.job.leases.holder import LeaseHolder
-from lakelog.job.reporting.cycles import parse_interval_ms
-from lakelog.job.reporting.freshness import read_freshness
-from lakelog.job.running import continuous, held_leases, restarts, steps
-from lakelog.job.running.continuous import ContinuousRun
-from lakelog.job.running.preparation import Caller, RunOptions
-from lakelog.job.running.start import start_run
+from lakelog.project.settings import load
+from lakelog.run import continuous, held_leases, restarts, steps
+from lakelog.run.continuous import ContinuousRun
+from lakelog.run.leases import runs_table
+from lakelog.run.leases.holder import LeaseHolder
+from lakelog.run.preparation import Caller, RunOptions
+from lakelog.run.reporting.cycles import parse_interval_ms
+from lakelog.run.reporting.freshness import read_freshness
+from lakelog.run.start import start_run
 from lakelog.storage.deltars.table import Table
 from tests.job.idle_lakes import PRICES, WEBHOOK, configure, count_commits, unpack
 from tests.job.webhooks import receive_alerts

@@ -16,13 +16,13 @@ import pytest
 from deltalake import DeltaTable
 
 from lakelog import Lake
-from lakelog.job.config.settings import load
-from lakelog.job.leases.runs_table import get_runs_table
-from lakelog.job.reporting.freshness import read_freshness
-from lakelog.job.running import continuous, steps
-from lakelog.job.running.preparation import Caller, RunOptions
 from lakelog.maintenance import maintain, small_files
 from lakelog.model.durations import parse_delta_interval_ms
+from lakelog.project.settings import load
+from lakelog.run import continuous, steps
+from lakelog.run.leases.runs_table import get_runs_table
+from lakelog.run.preparation import Caller, RunOptions
+from lakelog.run.reporting.freshness import read_freshness
 from lakelog.sources.files import uploads
 from lakelog.sources.kafka import reader as kafka_reader
 from lakelog.sources.kafka.source import WatchedKafkaSource

@@ -9,7 +9,7 @@ import sys
 import pytest
 
 from lakelog.job.commands.parameters import parse
-from lakelog.job.reporting.cycles import parse_interval_ms
+from lakelog.run.reporting.cycles import parse_interval_ms
 from tests.job.bundles import TARGETS, bundle
 from tests.job.recipes import JOBS, PROJECT, documents, parsed
 from tests.job.test_recipes import shell, unit

@@ -12,9 +12,9 @@ from pyspark.sql.types import ArrayType, IntegerType, LongType
 
 from jobs import apply, run
 from lakelog import Conflict, GateFailed, InvalidConfig, TopicNotFound
-from lakelog.job.config.settings import Settings, load
 from lakelog.model import config
 from lakelog.model.widening import build_struct, order_fields
+from lakelog.project.settings import Settings, load
 from tests.tables import read_versions
 
 TOML = """root = "./lake"
@@ -104,8 +104,8 @@ def test_missing_topic_suggests_apply(toml, cli, tmp_path, monkeypatch, capsys, 
         raise TopicNotFound("No topic.")
 
     monkeypatch.setattr(Settings, "open_lake", lambda self: fake_lake(self.root, clock))
-    monkeypatch.setattr("lakelog.job.running.run._run_steps", run_steps)
-    monkeypatch.setattr("lakelog.job.leases.runs_table.record", lambda *args, **options: True)
+    monkeypatch.setattr("lakelog.run.run._run_steps", run_steps)
+    monkeypatch.setattr("lakelog.run.leases.runs_table.record", lambda *args, **options: True)
     assert run.main(["--all"]) == TopicNotFound.exit_code
     messages = [item["error"]["message"] for item in json.loads(capsys.readouterr().out)["runs"]]
     assert messages == [f"No topic.{advice}", f"No topic.{advice}", "No topic."]
@@ -187,8 +187,8 @@ def test_exit_code_and_signals(toml, monkeypatch, capsys, clock, signal_during, 
 
     toml.write_text('root = "./lake"\n[topics.a]\n[topics.b]\n[topics.c]\n')
     monkeypatch.setattr(Settings, "open_lake", lambda self: fake_lake(self.root, clock))
-    monkeypatch.setattr("lakelog.job.running.run._run_steps", run_steps)
-    monkeypatch.setattr("lakelog.job.running.run.get_versions", get_versions)
+    monkeypatch.setattr("lakelog.run.run._run_steps", run_steps)
+    monkeypatch.setattr("lakelog.run.run.get_versions", get_versions)
     assert run.main(["--all"]) == exit_code
     assert [item["exit_code"] for item in json.loads(capsys.readouterr().out)["runs"]] == codes
 
@@ -207,10 +207,8 @@ def test_signal_stops_parallel_topics(toml, monkeypatch, capsys, clock, receiver
 
     toml.write_text('root = "./lake"\n[topics.a]\n[topics.b]\n[topics.c]\n')
     monkeypatch.setattr(Settings, "open_lake", lambda self: fake_lake(self.root, clock))
-    monkeypatch.setattr("lakelog.job.running.run._run_steps", run_steps)
-    monkeypatch.setattr(
-        "lakelog.job.running.run_all.Bookkeeper.acquire", lambda self, engines, requests: dict.fromkeys("abc")
-    )
+    monkeypatch.setattr("lakelog.run.run._run_steps", run_steps)
+    monkeypatch.setattr("lakelog.run.run_all.Bookkeeper.acquire", lambda self, engines, requests: dict.fromkeys("abc"))
     assert run.main(["--all", "--parallel", "2"]) == 143
     assert [item["outcome"] for item in json.loads(capsys.readouterr().out)["runs"]] == ["interrupted"] * 3
     assert sorted(started) == ["a", "b"]

@@ -18,10 +18,10 @@ from lakelog import Conflict, InvalidRequest, Refused
 from lakelog.job import entry
 from lakelog.job.commands.commands import _COMMANDS
 from lakelog.job.commands.parameters import COMMANDS, parse
-from lakelog.job.config.settings import Settings
 from lakelog.job.entry import JobFailed, main, run
 from lakelog.model.hints import rebuild_hint
 from lakelog.model.results import Cleaned, Finding, PartitionCleaning, Verdict
+from lakelog.project.settings import Settings
 from lakelog.quality.findings import decide_outcome
 from lakelog.sources.configured import DirectorySource
 from lakelog.sources.kafka.source import KafkaSource
@@ -31,7 +31,7 @@ ROOT = Path(__file__).parent.parent.parent
 # A fake lake for subprocesses: merge succeeds and maintain fails, without Spark.
 FAKE = """
 from types import SimpleNamespace
-from lakelog.job.config.settings import Settings
+from lakelog.project.settings import Settings
 from lakelog.errors import Conflict
 class Topic:
     def merge(self, **_): return SimpleNamespace(to_json=lambda: '{"version": 1}')
@@ -315,7 +315,7 @@ def test_launcher_session_is_reused(monkeypatch: pytest.MonkeyPatch) -> None:
     assert events == ["taken", "taken"]
 
     monkeypatch.setenv("DATABRICKS_RUNTIME_VERSION", "client.5.0")
-    monkeypatch.setattr("lakelog.job.config.settings.local_session", lambda **_: pytest.fail("a session was built"))
+    monkeypatch.setattr("lakelog.project.settings.local_session", lambda **_: pytest.fail("a session was built"))
     assert Settings(root="main.lakelog", spark={"spark.x": "1"}).open_session() == "the session"
 
 

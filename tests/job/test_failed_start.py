@@ -13,10 +13,10 @@ import pytest
 from deltalake import DeltaTable
 
 from jobs import run
-from lakelog.job.interrupt import Interrupted
-from lakelog.job.leases import holder
-from lakelog.job.leases.holder import LeaseHolder
-from lakelog.job.leases.lease import LEASE_MS, Lease
+from lakelog.run.interrupt import Interrupted
+from lakelog.run.leases import holder
+from lakelog.run.leases.holder import LeaseHolder
+from lakelog.run.leases.lease import LEASE_MS, Lease
 from lakelog.storage.deltars.stores import use_settings
 from tests.conftest import CliResult
 from tests.job import runs
@@ -235,7 +235,7 @@ def test_expired_lease_of_running_process() -> None:
 
 SLOW = """
 import sys, time
-from lakelog.job.config.settings import Settings
+from lakelog.project.settings import Settings
 def open_lake(self):
     sys.stderr.write("starting\\n")
     sys.stderr.flush()

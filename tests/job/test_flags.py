@@ -9,9 +9,9 @@ import typer.main
 
 from lakelog.cli.main import app
 from lakelog.job.commands.parameters import COMMANDS, _build_parser
-from lakelog.job.config.settings import Settings
 from lakelog.job.entry import run
 from lakelog.model.results import Repaired
+from lakelog.project.settings import Settings
 
 TERMINAL_OPTIONS = {"--json", "--yes", "-y", "--debug"}
 COMMAND_ONLY = {

@@ -16,11 +16,11 @@ from lakelog import Damaged, InvalidRequest, Lake
 from lakelog.api.base_lake import system_clock
 from lakelog.cli.console.failure import convert_failure
 from lakelog.job.commands.flags import VerifyFlags
-from lakelog.job.interrupt import to_lakelog_error
-from lakelog.job.leases import lease, runs_table
-from lakelog.job.reporting.report_files import format_metrics
-from lakelog.job.running.run import build_unstarted
 from lakelog.recovery.repair import damage, lost_tables
+from lakelog.run.interrupt import to_lakelog_error
+from lakelog.run.leases import lease, runs_table
+from lakelog.run.reporting.report_files import format_metrics
+from lakelog.run.run import build_unstarted
 from lakelog.storage.errors import translate_error
 from lakelog.storage.table_properties import IDENTITY
 from tests.printed import find_commands

@@ -12,14 +12,14 @@ import pytest
 from deltalake import DeltaTable
 
 from lakelog import Lake
-from lakelog.job.interrupt import Signals
-from lakelog.job.leases import heartbeat, lease
-from lakelog.job.leases.holder import LeaseHolder
-from lakelog.job.leases.lease import Lease
-from lakelog.job.leases.runs_table import get_runs_table, to_arrow
-from lakelog.job.running import steps
-from lakelog.job.running.engines import Engines
-from lakelog.job.running.run import QUIET, RunRequest, execute
+from lakelog.run import steps
+from lakelog.run.engines import Engines
+from lakelog.run.interrupt import Signals
+from lakelog.run.leases import heartbeat, lease
+from lakelog.run.leases.holder import LeaseHolder
+from lakelog.run.leases.lease import Lease
+from lakelog.run.leases.runs_table import get_runs_table, to_arrow
+from lakelog.run.run import QUIET, RunRequest, execute
 from lakelog.storage.deltars import table as native_table
 from lakelog.storage.deltars.table import Table
 from tests.job import runs

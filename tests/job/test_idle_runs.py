@@ -10,9 +10,9 @@ import pytest
 from deltalake import DeltaTable
 
 from lakelog import InvalidConfig, InvalidRecords, Lake
-from lakelog.job.config.settings import Settings
-from lakelog.job.running import run_all, steps
-from lakelog.job.running.workload import is_little_work
+from lakelog.project.settings import Settings
+from lakelog.run import run_all, steps
+from lakelog.run.workload import is_little_work
 from lakelog.sources.configured import DirectorySource
 from lakelog.storage.session import get_conf
 from lakelog.storage.statement import override_conf

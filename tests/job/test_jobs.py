@@ -9,7 +9,7 @@ import pytest
 
 from jobs import append, run
 from lakelog import Lake
-from lakelog.job.running import steps
+from lakelog.run import steps
 from tests.sources.inputs import write
 
 

@@ -9,7 +9,7 @@ import pytest
 from deltalake import write_deltalake
 
 from lakelog import InvalidConfig, Lake, LakelogError
-from lakelog.job.running import steps
+from lakelog.run import steps
 from lakelog.sources.configured import parse_source
 from tests.ingest.transforms.shop import read_table, write
 from tests.job.catalogs import create_schema

@@ -14,8 +14,8 @@ from typing import Any
 import pytest
 
 from lakelog import InvalidRequest
-from lakelog.job.reporting.report_files import format_metrics
 from lakelog.model.results import Run, Step
+from lakelog.run.reporting.report_files import format_metrics
 from tests.job.runs import fail_to_start
 
 NOON = datetime.datetime(2026, 5, 6, 12, tzinfo=datetime.UTC)

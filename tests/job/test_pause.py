@@ -12,10 +12,10 @@ from pyarrow import parquet
 from lakelog import InvalidRequest, Lake, NotFound
 from lakelog.cli.console.context import CommandContext
 from lakelog.job import entry
-from lakelog.job.running import steps
-from lakelog.job.running.continuous import ContinuousRun
 from lakelog.metadata.pause import format_pause
 from lakelog.model.topic_properties import PAUSED
+from lakelog.run import steps
+from lakelog.run.continuous import ContinuousRun
 from lakelog.sources.files import loading
 from tests.job.idle_lakes import WEBHOOK
 from tests.job.incidents import CHOICES, INIT, deliver

@@ -10,7 +10,7 @@ from typing import Any
 import pytest
 
 from lakelog import Lake
-from lakelog.job.leases.lease import HUNG_AFTER_MS, LEASE_MS
+from lakelog.run.leases.lease import HUNG_AFTER_MS, LEASE_MS
 from lakelog.sources.configured import DirectorySource
 from lakelog.sources.files import batches
 from tests.job.processes import COMMAND, JOB, ended, start
@@ -27,7 +27,7 @@ loading.build_batch = lambda *given: os.kill(os.getpid(), signal.SIGKILL)
 """
 TERMINATED = """
 import os, signal, threading, time
-from lakelog.job.running import steps
+from lakelog.run import steps
 merge = steps.merge
 def terminated(*given):
     threading.Timer(0.3, os.kill, (os.getpid(), signal.SIGTERM)).start()
@@ -37,7 +37,7 @@ steps.STEPS["merge"] = terminated
 """
 BESIDE = """
 import sys
-from lakelog.job.running import steps
+from lakelog.run import steps
 from lakelog.sources.files import batches
 batches.MAX_BATCH_FILES = 1
 append = steps.append

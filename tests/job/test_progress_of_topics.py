@@ -9,8 +9,8 @@ import pytest
 
 from lakelog.errors import InvalidRequest
 from lakelog.job import entry
-from lakelog.job.running import steps
-from lakelog.job.running.steps import StepResult
+from lakelog.run import steps
+from lakelog.run.steps import StepResult
 from lakelog.storage import activity
 from tests.job.test_progress import on_a_terminal
 from tests.tables import unpack_lake
@@ -20,7 +20,7 @@ SOURCE = {"kind": "file", "files": 1, "records": 2, "batches": []}
 RUN_ALL = """
 import sys, time
 from lakelog.cli.main import main
-from lakelog.job.running import steps
+from lakelog.run import steps
 from tests.job.test_progress_of_topics import build_steps
 steps.STEPS.update(build_steps(lambda topic: time.sleep(1)))
 sys.stdout = open(sys.argv[1], "w")

@@ -15,7 +15,7 @@ import pytest
 
 from lakelog import errors
 from lakelog.job.commands.parameters import parse
-from lakelog.job.config.settings import load
+from lakelog.project.settings import load
 from lakelog.storage.session import DELTA_CONF
 from lakelog.storage.versions import build_delta_coordinates
 from tests.job.recipes import ALERT, CRON, DAY, JOBS, PROJECT, RECIPES, SCHEDULED, documents, parsed, pin, takes_all

@@ -14,12 +14,12 @@ import pytest
 from prometheus_client.utils import floatToGoString
 
 from lakelog import Conflict, Damaged, InvalidRequest, Lake, LakelogWarning
-from lakelog.job.leases import runs_table
-from lakelog.job.reporting import report_files
 from lakelog.model.results import Finding, Run, Verdict
 from lakelog.model.retry import Attempts
 from lakelog.model.warning import log_warning
 from lakelog.quality import findings
+from lakelog.run.leases import runs_table
+from lakelog.run.reporting import report_files
 from lakelog.sources.configured import DirectorySource
 from lakelog.storage import tables
 from lakelog.storage.reader import open_table
@@ -143,7 +143,7 @@ def test_audit_error_names_blocking_rules(
     broken: str, name: str, rules: list[str], monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """Rules that could not be evaluated take precedence, even warnings, because they must be fixed first."""
-    from lakelog.job.running import steps
+    from lakelog.run import steps
 
     failures = [
         Finding("positive", "expect_rows_to_satisfy", "critical", "failed", "", "1 of 2 break it"),
@@ -188,7 +188,7 @@ def test_recording_failure_keeps_outcome(lake: Lake, monkeypatch: pytest.MonkeyP
 
 @pytest.mark.long
 def test_unexpected_error_and_retries_are_reported(lake: Lake, monkeypatch: pytest.MonkeyPatch, caplog) -> None:
-    from lakelog.job.running import steps
+    from lakelog.run import steps
 
     caplog.set_level("ERROR", logger="lakelog")
     topic = lake.create_topic("orders", key="STRING", value="STRING")
@@ -225,8 +225,8 @@ def reader(request: pytest.FixtureRequest) -> Iterator[None]:
 @pytest.mark.usefixtures("reader")
 def test_one_run_per_topic(lake: Lake, clock: Clock, monkeypatch: pytest.MonkeyPatch) -> None:
     """A second run is rejected unless the lease was released, has expired, or its process has exited."""
-    from lakelog.job.leases import lease
-    from lakelog.job.running import steps
+    from lakelog.run import steps
+    from lakelog.run.leases import lease
 
     for name in ("orders", "other"):
         lake.create_topic(name, key="STRING", value="STRING")
@@ -265,7 +265,7 @@ def test_one_run_per_topic(lake: Lake, clock: Clock, monkeypatch: pytest.MonkeyP
     lost = lease.acquire(lake, "orders", "killed")
     monkeypatch.undo()
     with pytest.raises(Conflict) as elsewhere:
-        monkeypatch.setattr("lakelog.job.leases.holder._read_machine_id", lambda: "another machine")
+        monkeypatch.setattr("lakelog.run.leases.holder._read_machine_id", lambda: "another machine")
         lease.acquire(lake, "orders", "mine")
     assert elsewhere.value.details["host"] == here.host
     monkeypatch.undo()
@@ -336,8 +336,8 @@ def test_signal_after_last_step_is_ignored(lake: Lake, monkeypatch: pytest.Monke
     import os
     import signal
 
-    from lakelog.job.interrupt import Signals
-    from lakelog.job.running import run as run_module
+    from lakelog.run import run as run_module
+    from lakelog.run.interrupt import Signals
 
     lake.create_topic("orders", key="STRING", value="STRING")
     signals, place, calls = Signals(), run_module.read_topic_state, []

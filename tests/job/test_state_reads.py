@@ -7,10 +7,10 @@ import math
 import pytest
 
 from lakelog import Lake
-from lakelog.job.running import steps
 from lakelog.log import guard, ledger
 from lakelog.metadata import segments
 from lakelog.metadata.tail import read_log_end
+from lakelog.run import steps
 from lakelog.sources.configured import DirectorySource
 from lakelog.storage import commit_cache
 from lakelog.storage.local_tables import READER_VARIABLE

@@ -13,8 +13,8 @@ import pytest
 
 from lakelog import Lake
 from lakelog.api.base_lake import system_clock
-from lakelog.job.leases.holder import LeaseHolder
-from lakelog.job.running.held_leases import LEASE_MS
+from lakelog.run.held_leases import LEASE_MS
+from lakelog.run.leases.holder import LeaseHolder
 from tests.cluster import test_s3_run as s3
 from tests.cluster.proxy import build_error, run_proxy
 from tests.cluster.servers import BUCKET, Store, run_moto
@@ -31,7 +31,7 @@ pytestmark = [pytest.mark.long, pytest.mark.java, pytest.mark.timeout(1800)]
 PROGRAM = """
 import os, sys, time
 from lakelog.cli.main import main
-from lakelog.job.running import continuous, steps
+from lakelog.run import continuous, steps
 
 def merge(work, progress, merge=steps.STEPS["merge"]):
     while work.reader.name == "files" and os.path.exists("hang"):

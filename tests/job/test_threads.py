@@ -9,12 +9,12 @@ from pathlib import Path
 import pytest
 
 from lakelog import Lake
-from lakelog.job.running import engines, steps
-from lakelog.job.running.engines import Engines
-from lakelog.job.running.preparation import RunOptions
-from lakelog.job.running.steps import StepResult
 from lakelog.lake import notebook
 from lakelog.quality import engine, library
+from lakelog.run import engines, steps
+from lakelog.run.engines import Engines
+from lakelog.run.preparation import RunOptions
+from lakelog.run.steps import StepResult
 from lakelog.storage import own_session
 from lakelog.storage.statement import override_conf
 from tests.quality.folders import stock, write

@@ -13,9 +13,9 @@ import pytest
 from jobs import run
 from lakelog import InvalidConfig, Lake
 from lakelog.errors import NotFound
-from lakelog.job.config.settings import load
-from lakelog.job.running import steps
 from lakelog.log import ledger
+from lakelog.project.settings import load
+from lakelog.run import steps
 from lakelog.sources import unconfigured
 from lakelog.sources.configured import Lookup
 from tests.conftest import CliResult

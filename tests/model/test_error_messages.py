@@ -15,7 +15,7 @@ from lakelog.errors import (
     edit_message,
     extend_message,
 )
-from lakelog.job.interrupt import Interrupted
+from lakelog.run.interrupt import Interrupted
 
 
 def test_quoted_value_is_not_taken_for_a_part():

@@ -20,8 +20,8 @@ import pytest
 from lakelog import InvalidRequest, Lake, NotFound
 from lakelog.cli.main import main as run_command
 from lakelog.erasure.receipt import RESTRICTED_REMEDY
-from lakelog.job.config.settings import load
 from lakelog.model.retry import retry_on_conflict
+from lakelog.project.settings import load
 from lakelog.storage import tables
 from lakelog.storage.statement import override_conf
 from tests.job.test_published_schemas import told

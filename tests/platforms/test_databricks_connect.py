@@ -8,7 +8,7 @@ import subprocess
 import pytest
 
 from lakelog import NotReady
-from lakelog.job.config.settings import Settings
+from lakelog.project.settings import Settings
 from tests.cluster.servers import CACHE
 from tests.job.catalogs import create_schema
 from tests.platforms.connect_server import connect_to

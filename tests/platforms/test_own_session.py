@@ -12,10 +12,10 @@ from deltalake import DeltaTable
 from pyspark.errors import AnalysisException, PySparkException
 
 from lakelog import BatchAppender, InvalidConfig, Lake
-from lakelog.job.leases.lease import LEASE_TAKEN
-from lakelog.job.running.engines import Engines
 from lakelog.model.names import TableRef
 from lakelog.model.waiting import run_in_background
+from lakelog.run.engines import Engines
+from lakelog.run.leases.lease import LEASE_TAKEN
 from lakelog.storage import history, own_session, tables
 from lakelog.storage.location import is_connect_session
 from lakelog.storage.markers import build_raise_sql, has_error_marker

@@ -9,9 +9,9 @@ from lakelog import NotFound, NotReady
 from lakelog.erasure.receipt import RESTRICTED_REMEDY
 from lakelog.job import entry
 from lakelog.job.commands.self_test import FIRST_ROWS, SelfTest, Skipped, run_self_test
-from lakelog.job.config.settings import Settings
 from lakelog.model.config import SETTINGS
 from lakelog.model.results import Holder
+from lakelog.project.settings import Settings
 from lakelog.storage.catalog import Restriction, skip_if_restricted
 from lakelog.storage.errors import translate_errors
 

@@ -9,9 +9,9 @@ from deltalake import DeltaTable, write_deltalake
 from pyarrow import parquet
 
 from lakelog import Damaged, InvalidRequest, Lake, LakelogWarning, Refused
-from lakelog.job.leases import runs_table
 from lakelog.model.time_zones import SESSION_TIME_ZONE
 from lakelog.publishing import target
+from lakelog.run.leases import runs_table
 from lakelog.sources.append import append_from
 from lakelog.sources.table import TableSource
 from lakelog.storage.operation_conf import RESULT_CONF

@@ -12,7 +12,7 @@ import pytest
 from lakelog import Lake, NotReady, local_session
 from lakelog.cli import doctor
 from lakelog.cli.console.root import choose_engine
-from lakelog.job.config.settings import Settings
+from lakelog.project.settings import Settings
 from lakelog.storage.session import get_launcher_session
 from lakelog.storage.versions import (
     MIN_DELTA_RS,

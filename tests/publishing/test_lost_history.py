@@ -13,7 +13,7 @@ from lakelog import Damaged, Lake, LakelogWarning, Refused
 from lakelog.api.binding.lake_table import LakeTable
 from lakelog.errors import InvalidConfig
 from lakelog.model.log_state import TRUNCATE, Intent, PartitionState
-from lakelog.setup.draft import ConfigDraft
+from lakelog.project.draft import ConfigDraft
 from tests.job.catalogs import create_schema
 from tests.job.incidents import deliver
 from tests.job.kills import Killed, die_after

@@ -7,7 +7,7 @@ import json
 import pytest
 
 from lakelog.job import entry
-from lakelog.job.config.settings import load
+from lakelog.project.settings import load
 from tests.job.runs import run
 from tests.publishing.tables import create_published, put, read_published
 

@@ -219,7 +219,7 @@ def test_generated_suites_accept_their_source_data(
     with pytest.raises(InvalidRequest, match="s3://bucket/suites is not a local folder"):
         orders.init_suites("s3://bucket/suites")
 
-    monkeypatch.setattr("lakelog.job.config.settings.Settings.open_lake", lambda self: lake)
+    monkeypatch.setattr("lakelog.project.settings.Settings.open_lake", lambda self: lake)
     answer = cli(["--root", lake.root, "check", "--init", "orders", "--folder", f"file:{tmp_path}/other"])
     assert (answer.code, answer.out.splitlines()[0]) == (0, f"orders: wrote 6 suite files to {tmp_path}/other"), (
         answer.err

@@ -42,7 +42,7 @@ def answer(
     lake: Lake, cli: Callable[..., CliResult], tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> Callable[[str], CliResult]:
     """The CLI, using the test's lake and clock."""
-    monkeypatch.setattr("lakelog.job.config.settings.Settings.open_lake", lambda self: lake)
+    monkeypatch.setattr("lakelog.project.settings.Settings.open_lake", lambda self: lake)
     monkeypatch.setenv("LAKELOG_ROOT", lake.root)
     monkeypatch.chdir(tmp_path)
     return cli

@@ -23,7 +23,7 @@ TOPICS = ("growing", "second", "third")
 # All topics start to merge together. The first one's commit ends the process, wherever the others are.
 KILLED = """
 import os, signal, threading
-from lakelog.job.running import steps
+from lakelog.run import steps
 together = threading.Barrier(3, timeout=240)
 def merge_and_die(work, progress):
     together.wait()

@@ -2,7 +2,7 @@
 
 from pathlib import Path
 
-from lakelog.job.running.steps import STEPS
+from lakelog.run.steps import STEPS
 from tests.scale.growing_steps import GROWING_STEPS
 from tests.scale.test_lookup_growth import CASES
 

@@ -6,9 +6,9 @@ import pyarrow
 import pytest
 from pyarrow import parquet
 
-from lakelog.job.running import steps
 from lakelog.model import topic_defaults
 from lakelog.model.config import ALL_VECTORS
+from lakelog.run import steps
 from tests.scale.growth import find_growth, require_listed
 
 pytestmark = [pytest.mark.long, pytest.mark.classic("Spark Connect has no stage metrics")]

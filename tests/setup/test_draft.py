@@ -3,8 +3,8 @@
 import pytest
 
 from lakelog import InvalidConfig
-from lakelog.job.config.settings import load
-from lakelog.setup.draft import ConfigDraft
+from lakelog.project.draft import ConfigDraft
+from lakelog.project.settings import load
 
 BEFORE = """# Our lake
 root = "./lake"

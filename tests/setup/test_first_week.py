@@ -199,7 +199,7 @@ def propose(cli, options=""):
 
 @pytest.fixture
 def without_java(monkeypatch):
-    monkeypatch.setattr("lakelog.job.config.settings.Settings.open_lake", lambda _: pytest.fail("Spark was started"))
+    monkeypatch.setattr("lakelog.project.settings.Settings.open_lake", lambda _: pytest.fail("Spark was started"))
 
 
 @pytest.mark.parametrize(

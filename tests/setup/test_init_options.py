@@ -8,7 +8,7 @@ from pathlib import Path
 import pytest
 
 from lakelog import InvalidConfig, Lake, LakelogError, LakelogWarning
-from lakelog.job.config.settings import load
+from lakelog.project.settings import load
 from lakelog.setup.keywords import parse_source_assignments
 from tests.sources.kafka.broker import running
 from tests.sources.kafka.topics import Message, create, produce

@@ -7,7 +7,7 @@ from types import MappingProxyType
 import pytest
 
 from lakelog import InvalidConfig, InvalidRequest, LakelogWarning, NotFound
-from lakelog.job.config.settings import load, parse_mapping
+from lakelog.project.settings import load, parse_mapping
 from tests.sources.kafka.broker import running
 from tests.sources.kafka.topics import Message, create, produce
 

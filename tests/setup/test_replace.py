@@ -9,7 +9,7 @@ from lakelog import InvalidRecords, Lake, LakelogWarning, Refused
 from lakelog.api.binding.lake_table import LakeTable
 from lakelog.api.operations.topics import inheritance
 from lakelog.maintenance import create, delete
-from lakelog.setup.draft import ConfigDraft
+from lakelog.project.draft import ConfigDraft
 from tests.job.catalogs import create_schema
 from tests.job.incidents import CHOICES, INIT, deliver, open_published
 from tests.job.kills import Killed, die_after

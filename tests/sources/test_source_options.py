@@ -14,8 +14,8 @@ from lakelog.cli import running
 from lakelog.ingest.inputs.opening import FileOptions
 from lakelog.ingest.options import FILE_OPTIONS, INPUT_OPTIONS
 from lakelog.job.commands.parameters import parse
-from lakelog.job.config.settings import Settings
-from lakelog.job.config.source_options import parse_inputs, select_sources
+from lakelog.project.settings import Settings
+from lakelog.project.source_options import parse_inputs, select_sources
 from lakelog.sources.configured import DirectorySource, Source, parse_sources
 from lakelog.sources.kafka.source import KafkaSource
 from tests.conftest import CliResult

@@ -9,8 +9,8 @@ from lakelog import Conflict, InvalidConfig, NotReady
 from lakelog.cli.console.root import choose_engine, validate_lake
 from lakelog.ingest.files import tasks as files
 from lakelog.ingest.messages.credentials import require_references
-from lakelog.job.config.settings import Settings
 from lakelog.metadata.commit_metadata import is_external_change
+from lakelog.project.settings import Settings
 from lakelog.sources.kafka.secrets import resolve_options
 from lakelog.storage import filesystem, scratch
 from lakelog.storage.errors import translate_error

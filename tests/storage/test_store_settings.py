@@ -6,8 +6,8 @@ from pathlib import Path
 
 import pytest
 
-from lakelog.job.config.settings import Settings
 from lakelog.model.declarations import TopicDeclaration
+from lakelog.project.settings import Settings
 from lakelog.storage import object_store, store_settings
 from lakelog.storage.local_spark.log_store import LOG_STORE
 from lakelog.storage.local_spark.startup import build_s3_defaults
@@ -140,7 +140,7 @@ def test_conditional_puts_need_a_recent_hadoop(version: str, is_conditional: boo
 
 @pytest.mark.parametrize(("table", "has_connector"), [("s3://bucket/orders", True), (True, False)])
 def test_published_table_on_s3_adds_the_connector(table, has_connector, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("lakelog.job.config.settings.local_session", lambda **options: options)
+    monkeypatch.setattr("lakelog.project.settings.local_session", lambda **options: options)
     topics = {"orders": TopicDeclaration(settings={"publish.table": table})}
 
     assert Settings(root="./lake", topics=topics).open_session()["s3"] == has_connector

@@ -20,18 +20,18 @@ from lakelog.cli.console.repeated import list_given
 from lakelog.errors import NOTHING_WRITTEN, UNSUPPORTED_FEATURE, InvalidRequest, LakelogError, NotReady
 from lakelog.job.commands.flags import INPUT_FLAGS, Flags
 from lakelog.job.commands.repeated import warn_of_repeated
-from lakelog.job.config.invocation import address_advice
-from lakelog.job.config.source_options import parse_inputs
-from lakelog.job.interrupt import Signals
 from lakelog.model.options import Option
 from lakelog.model.text import hints_for_topic
+from lakelog.project.invocation import address_advice
+from lakelog.project.source_options import parse_inputs
+from lakelog.run.interrupt import Signals
 from lakelog.storage.errors import translate_error
 from lakelog.storage.object_store import describe_concurrency_risk, get_startup_conf
 
 if TYPE_CHECKING:
     from lakelog.api.base_lake import BaseLake
-    from lakelog.job.config.settings import Settings
     from lakelog.model.results import Result
+    from lakelog.project.settings import Settings
     from lakelog.sources.configured import Source
 
 Root = Annotated[
@@ -103,7 +103,7 @@ class CommandContext:
 
     def settings(self) -> Settings:
         """Load the settings. The command line overrides the environment, which overrides lakelog.toml."""
-        from lakelog.job.config.settings import load
+        from lakelog.project.settings import load
 
         settings = load(root=self.root, config=self.config)
         # The shell's first command starts the session in which all later ones read their sources.

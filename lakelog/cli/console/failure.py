@@ -8,7 +8,7 @@ import typer
 
 from lakelog.errors import InvalidRequest, LakelogError
 from lakelog.ingest.options import INPUT_OPTIONS
-from lakelog.job.interrupt import Interrupted, translate_environment
+from lakelog.run.interrupt import Interrupted, translate_environment
 from lakelog.storage.local_spark.crashes import describe_root_cause
 
 # The base class of Typer's usage errors. Its module differs between Typer releases, so look it up by name.

@@ -11,11 +11,11 @@ from pathlib import Path
 
 from lakelog.cli.console.input import require_choice
 from lakelog.errors import InvalidConfig, InvalidRequest, LakelogError, NotFound, NotReady, TopicNotFound
-from lakelog.job.config.settings import Settings
 from lakelog.model.config import did_you_mean
 from lakelog.model.hints import cli_hint
 from lakelog.model.names import check_root, get_scheme
 from lakelog.model.text import Diagnosis
+from lakelog.project.settings import Settings
 from lakelog.storage import databricks_connect
 from lakelog.storage.deltars.stores import explain_unreadable
 from lakelog.storage.local_spark.prerequisites import FETCHED_SCHEMES, describe_missing_connector

@@ -16,14 +16,14 @@ from lakelog.cli.console.context import CommandContext
 from lakelog.cli.console.failure import convert_failure
 from lakelog.cli.console.progress import is_animated, show_lines, show_progress
 from lakelog.errors import LakelogError
-from lakelog.job.config.settings import Settings
-from lakelog.job.reporting.cycles import Cycle
-from lakelog.job.running.engines import Engines
-from lakelog.job.running.preparation import Caller
-from lakelog.job.running.progress import STEP_LABELS, RunProgress
-from lakelog.job.running.run import QUIET, Watcher
 from lakelog.model.results import NOTHING, SKIPPED, Step
 from lakelog.model.results.steps import format_step
+from lakelog.project.settings import Settings
+from lakelog.run.engines import Engines
+from lakelog.run.preparation import Caller
+from lakelog.run.progress import STEP_LABELS, RunProgress
+from lakelog.run.reporting.cycles import Cycle
+from lakelog.run.run import QUIET, Watcher
 from lakelog.sources.protocol import ProgressCallback
 
 

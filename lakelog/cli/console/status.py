@@ -20,8 +20,8 @@ from lakelog.model.text import drop_subject, format_count, format_size, hints_fo
 if TYPE_CHECKING:
     from lakelog.api.base_lake import BaseLake
     from lakelog.api.topic import Topic
-    from lakelog.job.reporting.freshness import Freshness
     from lakelog.model.results import CleaningStatus, PublishedStatus, TableStorage, TopicStatus
+    from lakelog.run.reporting.freshness import Freshness
 
 COLUMNS = (
     "topic",
@@ -158,7 +158,7 @@ def print_status(
 
 def describe_freshness(topic: str, freshness: Freshness | None) -> list[str]:
     """Describe a topic's last runs, and each source that has something to load."""
-    from lakelog.job.reporting.freshness import KILLED
+    from lakelog.run.reporting.freshness import KILLED
 
     if freshness is None:
         return []
@@ -238,7 +238,7 @@ def _describe_offsets(topic: TopicStatus) -> str:
 
 def describe_state(topic: TopicStatus, freshness: Freshness | None) -> str:
     """Return the most urgent thing to know about a topic."""
-    from lakelog.job.reporting.freshness import KILLED, Freshness
+    from lakelog.run.reporting.freshness import KILLED, Freshness
 
     freshness = freshness or Freshness()
     published = None if topic.publish_lag is None else topic.publish_lag.state
@@ -271,7 +271,7 @@ def describe_state(topic: TopicStatus, freshness: Freshness | None) -> str:
 
 def format_backlog(freshness: Freshness | None) -> str:
     """Format the backlog for a table cell, and say if a source could not be asked and its figure is old."""
-    from lakelog.job.reporting.backlog import describe_backlog
+    from lakelog.run.reporting.backlog import describe_backlog
 
     if freshness is None:
         return "-"

@@ -15,7 +15,6 @@ from lakelog.api.topic import Topic
 from lakelog.cli.html import activity, growth
 from lakelog.cli.html.growth import Series
 from lakelog.errors import LakelogError, NotFound
-from lakelog.job.reporting.freshness import Freshness
 from lakelog.metadata import positions, snapshot_registry
 from lakelog.model.durations import FOREVER
 from lakelog.model.hints import readdress_commands
@@ -23,6 +22,7 @@ from lakelog.model.loads import Load
 from lakelog.model.names import TableRef, quote_literal
 from lakelog.model.records import as_datetime
 from lakelog.model.results import TopicStatus
+from lakelog.run.reporting.freshness import Freshness
 from lakelog.snapshots.time_travel import find_lost_snapshots
 from lakelog.storage.reader import open_table, select_if_exists
 

@@ -14,9 +14,9 @@ from lakelog.cli.console import erasure, output, status
 from lakelog.cli.html import charts, growth
 from lakelog.cli.html.overview import Overview, TopicView
 from lakelog.errors import InvalidRequest
-from lakelog.job.reporting import report_files
 from lakelog.model.records import as_datetime
 from lakelog.model.text import format_count, format_size
+from lakelog.run.reporting import report_files
 
 # The limits for the rows of a table and for the bars of the runs chart.
 MAX_ROWS = 20

@@ -25,23 +25,23 @@ from lakelog.job.commands.flags import (
     VerifyFlags,
 )
 from lakelog.job.commands.republish import Republished, find_worst_error, republish
-from lakelog.job.config.settings import Settings, get_root_override, load
-from lakelog.job.config.source_options import parse_inputs, select_sources
-from lakelog.job.interrupt import Signals, translate_environment
 from lakelog.log.ledger import InputToken
 from lakelog.model.checks import build_report, list_failed
 from lakelog.model.text import hints_for_topic
+from lakelog.project.settings import Settings, get_root_override, load
+from lakelog.project.source_options import parse_inputs, select_sources
 from lakelog.publishing.target import is_published
+from lakelog.run.interrupt import Signals, translate_environment
 from lakelog.storage.activity import print_activity, print_progress
 from lakelog.storage.local_spark.crashes import translate_crash, translate_crashes
 
 if TYPE_CHECKING:
     from lakelog.api.base_lake import BaseLake
     from lakelog.api.topic import Topic
-    from lakelog.job.reporting.cycles import Cycle
-    from lakelog.job.running.engines import Engines
     from lakelog.model.loads import Reverted
     from lakelog.model.results import Restored, Result
+    from lakelog.run.engines import Engines
+    from lakelog.run.reporting.cycles import Cycle
     from lakelog.sources.configured import Source
     from lakelog.sources.protocol import ProgressCallback
 
@@ -101,10 +101,10 @@ def build_failure(error: LakelogError, report: str | None = None) -> Outcome:
 
 def _run(args: Namespace, signals: Signals) -> Outcome:
     """Run every step that is due. A run that cannot start also produces a report."""
-    from lakelog.job.running.preparation import Caller
-    from lakelog.job.running.progress import RunProgress
-    from lakelog.job.running.run import QUIET, Watcher
-    from lakelog.job.running.start import start_run
+    from lakelog.run.preparation import Caller
+    from lakelog.run.progress import RunProgress
+    from lakelog.run.run import QUIET, Watcher
+    from lakelog.run.start import start_run
 
     options = RunFlags.of(vars(args)).to_options(args.topic, get_root_override(args.root))
     progress = RunProgress() if options.topic is None and options.every is None else None
@@ -176,7 +176,7 @@ def _append(work: JobContext) -> Outcome:
 
 
 def _apply(work: JobContext) -> Outcome:
-    from lakelog.job.running.databases import apply_settings
+    from lakelog.run.databases import apply_settings
 
     return Outcome(apply_settings(work.lake, work.settings, work.given.topic, dry_run=work.given.dry_run).to_json())
 

@@ -9,22 +9,22 @@ from collections.abc import Callable, Collection, Iterator
 from dataclasses import replace
 
 from lakelog.api.base_lake import BaseLake
+from lakelog.comparison.difference_report import report_differences
+from lakelog.comparison.verdict import judge
 from lakelog.errors import InvalidConfig, InvalidRequest, LakelogError, extend_message
 from lakelog.job.commands.each_topic import TopicOutcomes
 from lakelog.job.commands.flags import CompareFlags
-from lakelog.job.config.settings import Settings
-from lakelog.job.running.databases import prepare_databases
-from lakelog.job.running.engines import Engines
 from lakelog.log import ledger
 from lakelog.metadata.ignored_columns import OPTION, IgnoredColumns
 from lakelog.model.hints import name_option
 from lakelog.model.names import TableRef, resolve_root
 from lakelog.model.results.databases import ComparedWithTable
 from lakelog.model.text import choose_hint, format_count, hints_for_topic
+from lakelog.project.settings import Settings
 from lakelog.publishing.adoption import is_trial_of
-from lakelog.publishing.comparison.difference_report import report_differences
-from lakelog.publishing.comparison.verdict import judge
 from lakelog.publishing.definition import Definition
+from lakelog.run.databases import prepare_databases
+from lakelog.run.engines import Engines
 from lakelog.sources.append import append_from
 from lakelog.sources.explanations import explain_differences
 from lakelog.sources.jdbc.comparison import Comparison

@@ -8,8 +8,8 @@ from typing import TYPE_CHECKING, Any
 
 from lakelog.errors import InvalidRequest
 from lakelog.job.commands.flags import EraseFlags
-from lakelog.job.reporting.backlog import describe_backlog, measure_backlog
 from lakelog.model.key_text import parse_key_text
+from lakelog.run.reporting.backlog import describe_backlog, measure_backlog
 
 if TYPE_CHECKING:
     from lakelog.api.topic import Topic

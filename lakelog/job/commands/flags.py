@@ -13,8 +13,8 @@ from lakelog.model.options import Option, list_options, option, select_fields
 if TYPE_CHECKING:
     from lakelog.api.base_lake import BaseLake
     from lakelog.api.topic import Topic
-    from lakelog.job.running.preparation import RunOptions
     from lakelog.model.results import Cleaned, Maintained, Merged, Repaired, Verified
+    from lakelog.run.preparation import RunOptions
 
 F = TypeVar("F", bound="Flags")
 NO_PUBLISH = "Leave the published table as it is until the next run or publish."
@@ -63,7 +63,7 @@ class RunFlags(Flags):
 
     def to_options(self, topic: str | None, root: str, directories: Sequence[str] = ()) -> RunOptions:
         """Build the options of a run of one topic, or of all."""
-        from lakelog.job.running.preparation import RunOptions
+        from lakelog.run.preparation import RunOptions
 
         return RunOptions(
             topic=topic,

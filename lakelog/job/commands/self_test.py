@@ -27,10 +27,6 @@ from lakelog.job.commands.self_test_steps import (
     expect,
     expect_rows,
 )
-from lakelog.job.config.settings import Settings
-from lakelog.job.interrupt import Interrupted
-from lakelog.job.running.preparation import RunOptions
-from lakelog.job.running.start import list_runs, start_run
 from lakelog.latest import plans
 from lakelog.model.checks import Check
 from lakelog.model.config import MERGE_PLAN, SETTINGS
@@ -38,7 +34,11 @@ from lakelog.model.hints import cli_hint
 from lakelog.model.names import TableRef, quote_schema, resolve_folder
 from lakelog.model.retry import retry_on_conflict
 from lakelog.model.warning import omit_warnings
+from lakelog.project.settings import Settings
 from lakelog.publishing.target import DEFAULT_NAME
+from lakelog.run.interrupt import Interrupted
+from lakelog.run.preparation import RunOptions
+from lakelog.run.start import list_runs, start_run
 from lakelog.sources.jdbc.connection import JdbcConnection
 from lakelog.sources.jdbc.source import JdbcSource
 from lakelog.storage import filesystem, frames, table_properties, tables

@@ -10,6 +10,7 @@ from __future__ import annotations
 from collections.abc import Collection
 from typing import TYPE_CHECKING, Any, NamedTuple
 
+from lakelog.comparison.pairing import join_by_key
 from lakelog.latest import soft_deletes
 from lakelog.model.column_settings import CARRYING_SETTINGS, select_columns
 from lakelog.model.config import INSERT_ONLY_COLUMNS, KEPT_COLUMNS, UNPUBLISHED_COLUMNS
@@ -17,7 +18,6 @@ from lakelog.model.equality import build_comparable_sql
 from lakelog.model.names import quote_identifier
 from lakelog.model.spark_functions import F
 from lakelog.model.topic_log import TopicLog
-from lakelog.publishing.comparison.pairing import join_by_key
 from lakelog.storage import frames
 
 if TYPE_CHECKING:

@@ -5,12 +5,12 @@ from __future__ import annotations
 from collections.abc import Collection, Sequence
 from typing import TYPE_CHECKING, Any
 
+from lakelog.comparison.pairing import join_by_key
 from lakelog.ingest.columns import fold_name
 from lakelog.model.equality import build_comparable_sql
 from lakelog.model.names import quote_identifier
 from lakelog.model.results.previews import ColumnDifferences
 from lakelog.model.spark_functions import F
-from lakelog.publishing.comparison.pairing import join_by_key
 
 if TYPE_CHECKING:
     from pyspark.sql import DataFrame

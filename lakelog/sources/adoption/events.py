@@ -8,6 +8,7 @@ from typing import TYPE_CHECKING
 from lakelog.api.binding.context import TopicContext
 from lakelog.api.operations.appending.append import open_source
 from lakelog.api.operations.appending.parsing import parse_input
+from lakelog.comparison.pairing import join_by_key
 from lakelog.ingest.inputs.tabular import TabularInput, get_column
 from lakelog.ingest.request import RecordSource
 from lakelog.metadata.ignored_columns import IgnoredColumns
@@ -16,7 +17,6 @@ from lakelog.model.config import KEPT_COLUMNS
 from lakelog.model.mapping import RowMapping
 from lakelog.model.results.previews import ColumnDifferences
 from lakelog.model.spark_functions import F
-from lakelog.publishing.comparison.pairing import join_by_key
 from lakelog.sources.adoption import applied_events
 from lakelog.sources.adoption.column_differences import compare_columns
 from lakelog.sources.protocol import Source

@@ -10,8 +10,8 @@ from __future__ import annotations
 from collections.abc import Mapping
 from typing import TYPE_CHECKING
 
+from lakelog.comparison.pairing import join_by_key
 from lakelog.errors import Damaged, NotFound
-from lakelog.publishing.comparison.pairing import join_by_key
 from lakelog.sources.adoption import applied_events
 from lakelog.sources.adoption.applied_events import NOWHERE, Evidence
 from lakelog.sources.adoption.events import SourceEvents

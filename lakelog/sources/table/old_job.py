@@ -6,6 +6,7 @@ import contextlib
 from collections.abc import Callable, Sequence
 from typing import TYPE_CHECKING
 
+from lakelog.comparison.pairing import join_by_key
 from lakelog.errors import Invalid, NotFound
 from lakelog.ingest.columns import fold_name
 from lakelog.ingest.inputs.mapping import translate_mapping_errors
@@ -15,7 +16,6 @@ from lakelog.model.names import TableRef, quote_identifier
 from lakelog.model.results.databases import ERASED
 from lakelog.model.spark_functions import F
 from lakelog.model.text import format_count
-from lakelog.publishing.comparison.pairing import join_by_key
 from lakelog.publishing.conversion import to_topic_name
 from lakelog.sources.table.commits import EXAMINED_COMMITS, Commit, read_commits
 from lakelog.sources.table.guesses import CONFIRMED, find_origin

@@ -33,7 +33,7 @@ ATTEMPTS = 3
 LOW_PRIORITY_PREFIX = ("nice", "-n", "19") if shutil.which("nice") else ()
 # The background process runs the doctor's smoke test, which exercises every operation.
 RECORDING_SCRIPT = (
-    "from lakelog.cli import doctor; from lakelog.job.config import settings;"
+    "from lakelog.cli import doctor; from lakelog.project import settings;"
     " doctor.check_spark(settings.Settings(master='local[2]', memory='1g'))"
 )
 # Archives that this process is recording (mapped to their temporary files), and those scheduled for exit.

@@ -5,8 +5,8 @@ import pytest
 from lakelog import InvalidConfig
 from lakelog.job.commands.commands import _resolve_sources
 from lakelog.job.commands.parameters import parse
-from lakelog.job.config.settings import Settings
 from lakelog.model.mapping import RowMapping, find_references, split_conjuncts
+from lakelog.project.settings import Settings
 from lakelog.sources.configured import parse_sources
 
 

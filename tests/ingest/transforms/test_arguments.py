@@ -13,10 +13,10 @@ from lakelog.ingest.transforms.arguments import BoundFunction
 from lakelog.ingest.transforms.code_digest import digest_code
 from lakelog.ingest.transforms.file_names import check_mapping
 from lakelog.ingest.transforms.importing import load_function
-from lakelog.job.config.settings import parse_mapping
 from lakelog.model.mapping import RowMapping
 from lakelog.model.toml_text import format_value
 from lakelog.model.transform import Transform
+from lakelog.project.settings import parse_mapping
 from lakelog.setup.keywords import parse_source_assignments, parse_source_keywords, tomllib
 from lakelog.sources.configured import parse_source
 from lakelog.sources.files import deliveries

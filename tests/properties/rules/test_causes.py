@@ -8,9 +8,9 @@ import pytest
 from deltalake import write_deltalake
 
 from lakelog import Lake
+from lakelog.comparison.scope import NO_SOURCES
+from lakelog.comparison.verdict import judge
 from lakelog.model.names import TableRef
-from lakelog.publishing.comparison.scope import NO_SOURCES
-from lakelog.publishing.comparison.verdict import judge
 from tests.properties.rules.frames import assert_same_by_key, collect
 
 pytestmark = [pytest.mark.long, pytest.mark.required]

@@ -10,9 +10,9 @@ import pytest
 from deltalake import DeltaTable
 
 from lakelog import Damaged, Lake, LakelogWarning
-from lakelog.job.leases.holder import LeaseHolder
 from lakelog.model.names import TableRef
 from lakelog.recovery.repair import refill
+from lakelog.run.leases.holder import LeaseHolder
 from lakelog.storage.salvage.fsck import salvage_table
 from lakelog.storage.salvage.survey import survey_table
 from tests.printed import find_commands, run_printed, split_command

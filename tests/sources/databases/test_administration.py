@@ -13,8 +13,8 @@ import pytest
 from lakelog import Lake
 from lakelog.errors import Conflict, LakelogError
 from lakelog.ingest.messages.pgoutput import RELOAD, Decoder, Layout
-from lakelog.job.reporting.report_files import format_metrics
 from lakelog.publishing.verify import verify_published
+from lakelog.run.reporting.report_files import format_metrics
 from lakelog.sources.databases import safety_net, slot_feed
 from lakelog.sources.databases.index import StreamIndex
 from lakelog.sources.jdbc import digests, slot, slot_loading

@@ -4,7 +4,7 @@ import pytest
 
 from lakelog.errors import InvalidConfig
 from lakelog.ingest.messages.events import TableName
-from lakelog.job.config.settings import load
+from lakelog.project.settings import load
 from lakelog.setup.replicate import Draft, build_section, choose_name
 
 URL = 'jdbc = "jdbc:postgresql://127.0.0.1/shop"\n'

@@ -7,7 +7,7 @@ import pytest
 from deltalake import DeltaTable
 
 from lakelog.errors import Conflict, InvalidConfig, InvalidRequest
-from lakelog.job.config.settings import load
+from lakelog.project.settings import load
 from lakelog.sources.configured import parse_source
 from lakelog.sources.jdbc import catalog, dialects, reading
 from lakelog.sources.jdbc.reading import JdbcTableReader

@@ -10,10 +10,10 @@ from deltalake import DeltaTable
 from lakelog import Lake
 from lakelog.api.operations.topics import copying
 from lakelog.errors import Conflict, InvalidRecords, InvalidRequest
-from lakelog.job.config.settings import load
-from lakelog.job.running.databases import prepare_databases
-from lakelog.job.running.engines import Engines
 from lakelog.maintenance import delete
+from lakelog.project.settings import load
+from lakelog.run.databases import prepare_databases
+from lakelog.run.engines import Engines
 from lakelog.sources.configured import parse_source
 from lakelog.sources.jdbc import rebuild
 from lakelog.sources.jdbc.source import JdbcSource

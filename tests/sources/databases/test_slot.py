@@ -8,8 +8,8 @@ import pytest
 
 from lakelog import Lake
 from lakelog.errors import LakelogWarning
-from lakelog.job.leases import lease
-from lakelog.job.leases.holder import LeaseHolder
+from lakelog.run.leases import lease
+from lakelog.run.leases.holder import LeaseHolder
 from lakelog.sources.databases import slot_feed
 from lakelog.sources.jdbc import slot, slot_loading
 from tests.platforms.connect_server import connect_to

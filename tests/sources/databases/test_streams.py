@@ -14,9 +14,9 @@ from pyarrow import parquet
 
 from lakelog import Lake
 from lakelog.errors import NotReady, Refused
-from lakelog.job.config.settings import load
-from lakelog.job.running.databases import prepare_databases
-from lakelog.job.running.engines import Engines
+from lakelog.project.settings import load
+from lakelog.run.databases import prepare_databases
+from lakelog.run.engines import Engines
 from lakelog.sources.databases import chunks, file_feed, kafka_feed, streams
 from tests.ingest.debezium.streams import START_MS, postgresql, write_lines
 from tests.interleaving import run_before_first_call

@@ -14,12 +14,12 @@ import pytest
 from lakelog import ExpectedOffsetMismatch, InvalidConfig, InvalidRequest, NotFound, NotReady, Refused
 from lakelog.errors import Conflict
 from lakelog.ingest.messages import avro
-from lakelog.job.config.source_options import parse_decode_option
 from lakelog.log import ledger
 from lakelog.log.ledger import LedgerEntry
 from lakelog.model.log_state import PartitionState
 from lakelog.model.mirroring import MirroredRanges, require_mirror_source
 from lakelog.model.segments import PartitionBatch, Tail
+from lakelog.project.source_options import parse_decode_option
 from lakelog.sources.configured import parse_sources, resolve_sources
 from lakelog.sources.kafka import loading as kafka_ingest
 from lakelog.sources.kafka import offsets, secrets

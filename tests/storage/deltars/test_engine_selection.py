@@ -11,7 +11,7 @@ import pytest
 
 from lakelog.cli.console.root import choose_engine
 from lakelog.errors import UNSUPPORTED_FEATURE, InvalidRequest, LakelogError, NotReady
-from lakelog.job.config.settings import Settings
+from lakelog.project.settings import Settings
 from tests.conftest import CliResult
 from tests.storage.deltars.commands import list_engine_commands
 

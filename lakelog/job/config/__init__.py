@@ -1,1 +1,0 @@
-"""Read ``lakelog.toml``, and combine it with a command's options."""

@@ -1,0 +1,1 @@
+"""The project file, ``lakelog.toml``: reading it, combining it with a command's options, and editing it."""

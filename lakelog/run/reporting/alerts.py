@@ -1,0 +1,138 @@
+"""Post to a webhook when a topic's run starts to fail or finds it paused, and when it succeeds again.
+
+The URL is a secret, so no message contains it. A webhook that fails only causes a warning.
+"""
+
+from __future__ import annotations
+
+import html
+import json
+import logging
+import socket
+import time
+from collections.abc import Callable, Mapping, Sequence
+from typing import TYPE_CHECKING, Any
+from urllib.parse import urlsplit
+
+from lakelog.errors import InvalidConfig
+from lakelog.ingest.messages.credentials import resolve_references
+from lakelog.metadata.pause import TOPIC_PAUSED
+from lakelog.model.hints import cli_hint, shorten_message
+from lakelog.model.results import WAITING, Run
+from lakelog.model.text import drop_subject, join_lines
+from lakelog.run.interrupt import Interrupted
+from lakelog.run.leases import lease, runs_table
+from lakelog.run.reporting.freshness import read_last_runs
+from lakelog.storage.reader import open_table
+
+if TYPE_CHECKING:
+    from pyspark.sql import SparkSession
+
+TIMEOUT_SECONDS = 10.0
+# After a failed delivery, a continuous run waits this long before it sends what has changed by then.
+RETRY_SECONDS = 60.0
+MAX_LINES = 20
+MAX_MESSAGE_LENGTH = 500
+# These errors say nothing about the health of a topic.
+IGNORED_ERRORS = (lease.RUN_IN_PROGRESS, Interrupted.name, runs_table.WAITED)
+
+
+class Alerts:
+    """Remembers which topics are known to be failing, so that each change is announced once."""
+
+    def __init__(self, warn: Callable[[str], None]) -> None:
+        self._warn = warn
+        # The name of the error by topic. The key None stands for a failure that belongs to no topic.
+        self._failing: dict[str | None, str] | None = None
+        self._retry_at = 0.0
+
+    def recall(self, webhook: str | None, root: str, spark: SparkSession | None) -> None:
+        """Find the topics whose last run failed, unless they are known. Call this before a run is recorded."""
+        if webhook is None or self._failing is not None:
+            return
+        self._failing = {}
+        try:
+            last_runs = read_last_runs(open_table(spark, runs_table.get_runs_table(root)), IGNORED_ERRORS)
+        except Exception as error:
+            logging.getLogger("lakelog").debug("cannot read the earlier runs of %s: %s", root, error)
+            return
+        self._failing = {
+            name: last.report["error"]["error"] for name, last in last_runs.items() if last.report["error"]
+        }
+        self._failing |= {name: TOPIC_PAUSED for name, last in last_runs.items() if last.report.get("pause")}
+
+    def send(self, webhook: str | None, root: str, reports: Sequence[Run], error: Mapping[str, Any] | None) -> None:
+        """Post one message with the topics that changed. ``error`` is that of the whole run. Never raises."""
+        if webhook is None or time.monotonic() < self._retry_at:
+            return
+        failing = self._failing or {}
+        # A topic that waits has neither failed nor recovered. The topic that it waits for is announced.
+        reports = [report for report in reports if report.outcome != WAITING]
+        errors: dict[str | None, Mapping[str, Any] | None] = {report.topic: report.error for report in reports}
+        errors[None] = None if any(errors.values()) else error
+        for report in reports:
+            if report.pause is not None:
+                errors[report.topic] = {"error": TOPIC_PAUSED, "message": report.pause.describe()}
+        names = {topic: None if found is None else found["error"] for topic, found in errors.items()}
+        changed = [topic for topic, name in names.items() if name != failing.get(topic) and name not in IGNORED_ERRORS]
+        if not changed:
+            return
+        try:
+            _post(webhook, build_body(root, {topic: errors[topic] for topic in changed}))
+        except Exception as failure:
+            self._retry_at = time.monotonic() + RETRY_SECONDS
+            self._warn(f"the alert was not sent: {_describe_failure(failure)}")
+            return
+        known = {**failing, **{topic: names[topic] for topic in changed}}
+        self._failing = {topic: name for topic, name in known.items() if name is not None}
+
+
+def build_body(root: str, errors: Mapping[str | None, Mapping[str, Any] | None]) -> dict[str, Any]:
+    """Build a message from each topic's new error, or None for a recovery. Slack shows its ``text``."""
+    events = []
+    lines = []
+    for topic, error in errors.items():
+        subject = topic or "The run"
+        if error is None:
+            events.append({"topic": topic, "event": "recovered", "error": None, "message": None})
+            lines.append(f"{subject} recovered.")
+            continue
+        message = shorten_message(join_lines(drop_subject(error["message"], topic)), MAX_MESSAGE_LENGTH)
+        if error["error"] == TOPIC_PAUSED:
+            events.append({"topic": topic, "event": "paused", "error": None, "message": message})
+            lines.append(f"{subject} is {message}")
+            continue
+        events.append({"topic": topic, "event": "failed", "error": error["error"], "message": message})
+        lines.append(f"{subject} failed with {error['error']}: {message}")
+    if len(lines) > MAX_LINES:
+        lines[MAX_LINES:] = [f"And {len(lines) - MAX_LINES} more. See {cli_hint('status')}."]
+    host = socket.gethostname()
+    # Slack would turn <...> into links and mentions, and messages can quote the data.
+    text = html.escape("\n".join([f"lakelog on {host}, lake {root}", *lines]), quote=False)
+    return {"text": text, "lakelog": {"root": root, "host": host, "events": events}}
+
+
+def _post(webhook: str, body: Mapping[str, Any]) -> None:
+    import urllib.request
+
+    url = resolve_references({"webhook": webhook}, "alerts")["webhook"].strip()
+    if urlsplit(url).scheme not in ("http", "https"):
+        raise InvalidConfig(f"alerts: {webhook} must hold a URL that starts with https:// or http://.")
+    # The default opener would follow a redirect with a GET, and so lose the message without an error.
+    opener = urllib.request.OpenerDirector()
+    for handler in (urllib.request.ProxyHandler, urllib.request.HTTPHandler, urllib.request.HTTPSHandler):
+        opener.add_handler(handler())
+    request = urllib.request.Request(url, json.dumps(body).encode(), {"Content-Type": "application/json"})
+    with opener.open(request, timeout=TIMEOUT_SECONDS) as response:
+        if not 200 <= response.status < 300:
+            raise InvalidConfig(
+                f"the webhook answered with HTTP status {response.status}.", fix=f"Check the URL in {webhook}."
+            )
+
+
+def _describe_failure(failure: Exception) -> str:
+    """Describe a failed delivery. Only lakelog's messages and the operating system's are known not to have the URL."""
+    if isinstance(failure, InvalidConfig):
+        return str(failure)
+    cause = getattr(failure, "reason", failure)
+    return f"the webhook could not be reached ({getattr(cause, 'strerror', None) or type(cause).__name__})."
