@@ -15,7 +15,7 @@ from lakelog.api.binding.context import ContextAttribute, TopicContext
 from lakelog.api.binding.decorator import operation
 from lakelog.api.binding.discovery import Discoverable
 from lakelog.api.binding.native_backend import NativeBackend
-from lakelog.api.binding.warning_log import Method, log_warnings
+from lakelog.api.binding.warning_log import log_warnings
 from lakelog.api.operations import (
     consumers,
     erasure,
@@ -120,7 +120,7 @@ def _as_frame(rows: DataFrame | Rows) -> DataFrame:
     return cast("DataFrame", rows)
 
 
-def _spark_operation(method: Method) -> Method:
+def _spark_operation[Method: Callable[..., Any]](method: Method) -> Method:
     """Make a method an `operation` that raises NEEDS_SPARK, before any other validation, if there is no session."""
 
     @wraps(method)

@@ -7,7 +7,7 @@ import functools
 from collections.abc import Callable
 from typing import TYPE_CHECKING, Any, cast
 
-from lakelog.api.binding.warning_log import Method, log_warnings
+from lakelog.api.binding.warning_log import log_warnings
 from lakelog.model.warning import warn
 from lakelog.storage import own_session, session_conf
 from lakelog.storage.local_spark.crashes import translate_crashes
@@ -18,7 +18,7 @@ if TYPE_CHECKING:
     from pyspark.sql import DataFrame
 
 
-def operation(method: Method) -> Method:
+def operation[Method: Callable[..., Any]](method: Method) -> Method:
     """Run a method in a clone of the user's session under lakelog's settings, and log its result's warnings.
 
     DataFrames among the arguments move to the clone, and those in the result move to the user's session.
