@@ -1,6 +1,7 @@
 """Test other versions of Spark, Delta and the Python dependencies, each in its own virtual environment."""
 
 import json
+import os
 import re
 import sys
 import tempfile
@@ -9,13 +10,28 @@ from pathlib import Path
 import nox
 
 sys.path.insert(0, str(Path(__file__).parent))
-from lakelog.storage.versions import TESTED_VERSIONS
+from lakelog.storage.versions import TESTED_VERSIONS, parse_series
 
 # The class archive takes longer to build than it saves in one run.
 ENVIRONMENT = {"LAKELOG_CLASS_ARCHIVE": "0"}
-(AUTOCDC_VERSIONS,) = (pair for pair in TESTED_VERSIONS if pair[0].startswith("4.2."))
-(HISTORY_VERSIONS,) = (pair for pair in TESTED_VERSIONS if pair[0].startswith("4.3."))
+NEWEST_VERSIONS = TESTED_VERSIONS[-1]
+# Comet and Unity Catalog's connector have no build for a later Spark.
+SPARK_4_1 = ("pyspark==4.1.3", "delta-spark==4.4.0")
 COMET = "org.apache.datafusion:comet-spark-spark4.1_2.13:1.2.0"
+
+
+def use_older_java(session: nox.Session) -> None:
+    """Run a session's commands with Java 21 or 17, because Spark supports Java 25 only from 4.2 on."""
+    homes = [
+        os.environ.get("JAVA_HOME_21_X64"),
+        *Path("/usr/lib/jvm").glob("*-21-*"),
+        *Path("/usr/lib/jvm").glob("*-17-*"),
+    ]
+    for home in filter(None, homes):
+        if Path(home, "bin", "java").exists():
+            session.env["JAVA_HOME"] = str(home)
+            return
+    session.error("This Spark needs Java 21 or 17. Install one under /usr/lib/jvm, or set JAVA_HOME_21_X64.")
 
 
 @nox.session
@@ -23,9 +39,11 @@ COMET = "org.apache.datafusion:comet-spark-spark4.1_2.13:1.2.0"
 def versions(session: nox.Session, spark: str, delta: str) -> None:
     """Install the cluster extras beside an existing Spark, and run the self-test. Arguments go to `lakelog doctor`.
 
-    A fallback to a plain plan fails the session. On Spark 4.2, also compare lakelog's rows with those of AUTO CDC, and
-    on Spark 4.3 its history. On the newest pair, also compare a large topic with DuckDB.
+    A fallback to a plain plan fails the session. On the newest pair, also compare a large topic with DuckDB, and
+    lakelog's rows and history with those of AUTO CDC.
     """
+    if parse_series(spark) < (4, 2):
+        use_older_java(session)
     session.install("--no-compile", f"pyspark=={spark}", f"delta-spark=={delta}")
     session.install("--no-compile", "-e", ".[cluster,native,avro,quality]")
     session.run("python", "-c", f"import pyspark; assert pyspark.__version__ == {spark!r}, 'PySpark was replaced'")
@@ -36,21 +54,17 @@ def versions(session: nox.Session, spark: str, delta: str) -> None:
         session.log("{state:5} {name}: {found}".format(**check))
         if check["state"] == "warn" and "merge.plan" in check["todo"]:
             session.error("The self-test needed a fallback.")
-    if (spark, delta) == TESTED_VERSIONS[-1]:
-        session.install("--no-compile", "psutil")
-        session.run("python", "-m", "tests.compatibility.large_run", env=ENVIRONMENT)
-    if (spark, delta) == AUTOCDC_VERSIONS:
-        session.install("--no-compile", "pytest")
-        session.run("python", "-m", "tests.compatibility.autocdc", env=ENVIRONMENT)
-    if (spark, delta) == HISTORY_VERSIONS:
+    if (spark, delta) == NEWEST_VERSIONS:
         session.install("--no-compile", "psutil", "pytest")
-        session.run("python", "-m", "tests.compatibility.autocdc_history", env=ENVIRONMENT)
+        for module in ("large_run", "autocdc", "autocdc_history"):
+            session.run("python", "-m", f"tests.compatibility.{module}", env=ENVIRONMENT)
 
 
 @nox.session
 def comet(session: nox.Session) -> None:
     """Run the self-test and a large topic under DataFusion Comet, and print the cost beside Spark's. Needs Maven."""
-    session.install("--no-compile", "-c", ".ci/constraints.txt", "psutil", "pytest", "-e", ".[local]")
+    use_older_java(session)
+    session.install("--no-compile", *SPARK_4_1, "psutil", "pytest", "-e", ".[local]")
     folder = Path(session.create_tmp()).resolve()
     session.run("mvn", "-q", "dependency:copy", f"-Dartifact={COMET}", f"-DoutputDirectory={folder}", external=True)
     jar = str(folder / "{1}-{2}.jar".format(*COMET.split(":")))
@@ -58,37 +72,54 @@ def comet(session: nox.Session) -> None:
     session.run("python", "-m", "benchmarks", "plans", "--deliveries", "most", "--comet", jar, env=ENVIRONMENT)
 
 
+@nox.session
+def unity(session: nox.Session) -> None:
+    """Run the tests of Unity Catalog. Needs Maven."""
+    use_older_java(session)
+    session.install("--no-compile", "-e", ".[test]")
+    session.install("--no-compile", *SPARK_4_1)
+    session.run("pytest", "-m", "", "tests/platforms", "-k", "unity", *session.posargs, env=ENVIRONMENT)
+
+
+def run_benchmark(session: nox.Session) -> None:
+    """Run the benchmark that has the session's name, on CI's versions and without the optional packages."""
+    session.install("-c", ".ci/constraints.txt", "psutil", "pytest", "-e", ".[local]")
+    session.run("python", "-m", "benchmarks", session.name, *session.posargs)
+
+
 @nox.session(default=False)
 def autocdc(session: nox.Session) -> None:
-    """Run the benchmark against AUTO CDC on Spark 4.2. Arguments go to `python -m benchmarks autocdc`."""
-    spark, delta = AUTOCDC_VERSIONS
-    session.install(f"pyspark=={spark}", f"delta-spark=={delta}", "psutil", "pytest", "-e", ".[cluster,native]")
-    session.run("python", "-m", "benchmarks", "autocdc", *session.posargs)
+    """Run the benchmark against AUTO CDC. Arguments go to `python -m benchmarks autocdc`."""
+    run_benchmark(session)
 
 
 @nox.session(default=False)
 def weeks(session: nox.Session) -> None:
-    """Run the benchmark of whole runs over weeks on Spark 4.2. Arguments go to `python -m benchmarks weeks`."""
-    spark, delta = AUTOCDC_VERSIONS
-    session.install(f"pyspark=={spark}", f"delta-spark=={delta}", "psutil", "pytest", "-e", ".[cluster,native]")
-    session.run("python", "-m", "benchmarks", "weeks", *session.posargs)
+    """Run the benchmark of whole runs over weeks. Arguments go to `python -m benchmarks weeks`."""
+    run_benchmark(session)
 
 
 @nox.session(default=False)
 def history(session: nox.Session) -> None:
-    """Run the benchmark against AUTO CDC's type 2 on Spark 4.3. Arguments go to `python -m benchmarks history`."""
-    spark, delta = HISTORY_VERSIONS
-    session.install(f"pyspark=={spark}", f"delta-spark=={delta}", "psutil", "pytest", "-e", ".[cluster,native]")
-    session.run("python", "-m", "benchmarks", "history", *session.posargs)
+    """Run the benchmark against AUTO CDC's type 2. Arguments go to `python -m benchmarks history`."""
+    run_benchmark(session)
 
 
-@nox.session(python=["3.10", "3.14"])
+@nox.session(python="3.12")
 def pythons(session: nox.Session) -> None:
-    """Run the fast and smoke tests on the oldest and newest Python, with the newest versions that `local` allows."""
-    local = nox.project.load_toml("pyproject.toml")["project"]["optional-dependencies"]["local"]
+    """Run the fast and smoke tests on the oldest Python."""
     session.install("--no-compile", "-e", ".[test]")
-    session.install("--no-compile", "--upgrade", *(name for name in local if not name.startswith("lakelog")))
     session.run("pytest", "-m", "fast or smoke", *session.posargs, env=ENVIRONMENT)
+
+
+@nox.session(python="3.15")
+def without_quality(session: nox.Session) -> None:
+    """Play the tutorial on a Python that Great Expectations does not support, and check that no suite is skipped."""
+    session.install("--no-compile", "-e", ".[local]")
+    session.run("python", "-m", "pip", "install", "--dry-run", ".[quality]", success_codes=[1], silent=True)
+    with tempfile.TemporaryDirectory() as folder:
+        session.run("lakelog", "demo", "--into", folder, env=ENVIRONMENT)
+    session.run("python", "-m", "tests.compatibility.without_quality", env=ENVIRONMENT)
 
 
 @nox.session
@@ -98,7 +129,7 @@ def newest(session: nox.Session) -> None:
     session.run("pytest", *session.posargs, env=ENVIRONMENT)
 
 
-@nox.session(python="3.10")
+@nox.session(python="3.12")
 def lowest(session: nox.Session) -> None:
     """Check the lowest versions that pyproject.toml allows, with the commands and tests that need no Spark."""
     project = nox.project.load_toml("pyproject.toml")["project"]
@@ -118,6 +149,7 @@ def dbt(session: nox.Session) -> None:
 @nox.session
 def old_spark(session: nox.Session) -> None:
     """Check that Spark 3.5 gets the version error, from a command and from a job on a platform."""
+    use_older_java(session)
     session.install("--no-compile", "pyspark==3.5.6", "-e", ".")
     with tempfile.TemporaryDirectory() as root:
         for command, environment in [

@@ -89,7 +89,7 @@ def main() -> None:
     loops.add_argument("--measures", default=",".join(continuous.PARTS), help="default %(default)s")
     loops.add_argument("--seconds", type=int, default=120, help="of warm-up, and then of traffic (default 120)")
     loops.add_argument("--cycles", type=int, default=2000, help="small cycles of the measure age (default 2000)")
-    peer = parser.add_argument_group("autocdc (not part of all; needs Spark 4.2; also takes --rows)")
+    peer = parser.add_argument_group("autocdc (not part of all; needs Spark 4.3; also takes --rows)")
     peer.add_argument("--changes", type=int, default=10_000, help="changes in each file (default 10000)")
     peer.add_argument("--large", action="store_true", help="500,000 changes into 10 million keys, with an 8 GB heap")
     peer.add_argument("--deletion-vectors", action="store_true", help="in the table that readers query, on every side")
@@ -101,7 +101,7 @@ def main() -> None:
         help="generated classes that Spark keeps (default %(default)s; Spark's own is 100)",
     )
     life = parser.add_argument_group(
-        "weeks (not part of all; needs Spark 4.2; also takes --sides, and --days, by default 14)",
+        "weeks (not part of all; needs Spark 4.3; also takes --sides, and --days, by default 14)",
         f"Its sides are {', '.join(weeks.SIDES)}. 60 days pass the compaction lag.",
     )
     life.add_argument("--table-keys", type=int, default=weeks.Workload().keys, help="default %(default)s")

@@ -1,6 +1,6 @@
 """Compare lakelog with Spark's AUTO CDC and with hand-written jobs: ``python -m benchmarks autocdc``.
 
-It needs Spark 4.2. The sides take turns in one classic session. Their tables are in its catalog, and lakelog runs
+It needs Spark 4.3. The sides take turns in one classic session. Their tables are in its catalog, and lakelog runs
 without delta-rs, as on a platform. Before the first load, each side warms up Java on a small table of its own.
 A large table takes other plans, so its first file of changes is reported apart from the later ones.
 """

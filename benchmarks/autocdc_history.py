@@ -20,7 +20,6 @@ from benchmarks.autocdc import LARGE, NATIVE_PACKAGES, PEER, WARM_UP, Cost, show
 from benchmarks.autocdc_files import date_versions, generate_files, write_next_file
 from benchmarks.autocdc_sides import (
     COLUMNS,
-    HISTORY_SERIES,
     IS_DELETE,
     UNPUBLISHED,
     AutoCdc,
@@ -152,7 +151,7 @@ def main(plan: Plan) -> None:
     wrong = set()
     with (
         tempfile.TemporaryDirectory(prefix="lakelog-bench-") as temporary,
-        start_session(Path(temporary), settings, series=HISTORY_SERIES) as spark,
+        start_session(Path(temporary), settings) as spark,
     ):
         for result in measure(spark, Path(temporary), plan):
             show_medians(*result)

@@ -19,8 +19,7 @@ from lakelog.storage.operation_conf import SHUFFLE_PARTITIONS, SNAPSHOT_PARTITIO
 from lakelog.storage.versions import parse_series
 
 # The classes of AUTO CDC are internal to Spark, so another series may have other ones.
-SPARK_SERIES = (4, 2)
-HISTORY_SERIES = (4, 3)
+SPARK_SERIES = (4, 3)
 COLUMNS = ("id", "note", "amount", "version")
 IS_DELETE = "op = 'D'"
 UNPUBLISHED = {"publish.table": False}
@@ -29,14 +28,10 @@ CLASS_CACHE = "spark.sql.codegen.cache.maxEntries"
 CACHED_CLASSES = 1000
 
 
-def start_session(folder: Path, more: Mapping[str, str] | None = None, *, series: tuple[int, int] = SPARK_SERIES):
+def start_session(folder: Path, more: Mapping[str, str] | None = None):
     """Start the session that the sides share, with the settings in ``more``, or exit if Spark is of another series."""
-    if parse_series(pyspark.__version__) != series:
-        session = "history" if series == HISTORY_SERIES else "autocdc"
-        raise SystemExit(
-            f"This needs Spark {series[0]}.{series[1]}, not {pyspark.__version__}. Run `nox -s {session}`, which"
-            " installs it."
-        )
+    if parse_series(pyspark.__version__) != SPARK_SERIES:
+        raise SystemExit(f"This needs Spark 4.3, not {pyspark.__version__}. Run `nox -s autocdc`, which installs it.")
     os.environ.setdefault("PYSPARK_PYTHON", sys.executable)
     return start_stock_session(
         {
@@ -119,7 +114,8 @@ class AutoCdc(Side):
 
     def _create_flow(self, changes):
         """Create the target and the table of deleted keys, as a pipeline does, and return their handler."""
-        processor = self._classes.Scd1BatchProcessor(self._build_arguments("Type1"), self._get_sequence_type(changes))
+        arguments = self._build_arguments("Type1", self.spark._jvm.scala.Option.empty())
+        processor = self._classes.Scd1BatchProcessor(arguments, self._get_sequence_type(changes))
         empty = DataFrame(processor.extendMicrobatchRowsWithCdcMetadata(changes._jdf), self.spark).limit(0)
         (metadata,) = set(empty.columns) - set(changes.columns)
         identifiers = self._create_tables(empty.select("id", metadata), empty.select(*self.columns, metadata))
@@ -143,15 +139,15 @@ class AutoCdc(Side):
         selection = getattr(self._classes, f"ColumnSelection${kind}Columns")(self._list_columns(*names))
         return self.spark._jvm.scala.Some(selection)
 
-    def _build_arguments(self, scd_type: str, *more):
-        """Describe the flow: its key, its sequence, its type, its deletes and the columns that it stores."""
+    def _build_arguments(self, scd_type: str, tracked):
+        """Describe the flow: its key, its sequence, its type, its deletes, and its stored and tracked columns."""
         return self._classes.ChangeArgs(
             self._list_columns("id"),
             functions.col("version")._jc,
             self._get_scala_object(f"ScdType${scd_type}"),
             self.spark._jvm.scala.Some(functions.expr(IS_DELETE)._jc),
             self._select_columns("Exclude", "op"),
-            *more,
+            tracked,
         )
 
     def _create_tables(self, auxiliary, target) -> list:

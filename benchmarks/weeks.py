@@ -1,6 +1,6 @@
 """Compare whole runs over weeks, with cleaning and maintenance: ``python -m benchmarks weeks``.
 
-It needs Spark 4.2. As in `autocdc`, the sides take turns in one classic session, in a catalog and without delta-rs.
+It needs Spark 4.3. As in `autocdc`, the sides take turns in one classic session, in a catalog and without delta-rs.
 lakelog's clock advances with each run. AUTO CDC's table has a change data feed, as lakelog's published table does.
 """
 

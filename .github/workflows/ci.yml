@@ -17,11 +17,11 @@ jobs:
           fetch-depth: 0
       - uses: actions/setup-python@v5
         with:
-          python-version: "3.11"
+          python-version-file: .python-version
       - uses: actions/setup-java@v4
         with:
           distribution: temurin
-          java-version: "17"
+          java-version: "25"
       # Some tests of the default tier are skipped without these programs.
       - run: sudo apt-get update && sudo apt-get install -y --no-install-recommends prometheus tmux
       - run: .ci/run

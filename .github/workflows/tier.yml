@@ -27,11 +27,11 @@ jobs:
       - uses: actions/checkout@v4
       - uses: actions/setup-python@v5
         with:
-          python-version: "3.11"
+          python-version-file: .python-version
       - uses: actions/setup-java@v4
         with:
           distribution: temurin
-          java-version: "17"
+          java-version: "25"
       - run: sudo apt-get update && sudo apt-get install -y postgresql mariadb-server
       - run: |
           conda create -y -p /tmp/servers -c conda-forge minio-server mysql-server mysql-client postgresql=18

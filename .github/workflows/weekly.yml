@@ -43,12 +43,15 @@ jobs:
         with:
           # The last is the default, and nox uses the others.
           python-version: |
-            3.10
+            3.12
+            3.15
             3.14
-            3.11
       - uses: actions/setup-java@v4
         with:
           distribution: temurin
-          java-version: "17"
+          # The last is the default. Spark 4.0 and 4.1 need the other.
+          java-version: |
+            21
+            25
       - run: pip install -c .ci/constraints.txt -e '.[test]'
       - run: ${{ matrix.command }}

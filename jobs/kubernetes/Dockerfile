@@ -1,8 +1,8 @@
 # Image for cronjobs.yaml, with Python, Java and the jars for Delta and S3. Build from the repository root:
 #   docker build -f jobs/kubernetes/Dockerfile -t registry.example.com/lakelog:0.10.0 .
-FROM python:3.12-slim-bookworm
+FROM python:3.14-slim-trixie
 RUN apt-get update \
-    && apt-get install --yes --no-install-recommends openjdk-17-jre-headless \
+    && apt-get install --yes --no-install-recommends openjdk-25-jre-headless \
     && rm -rf /var/lib/apt/lists/*
 WORKDIR /opt/lakelog
 COPY . src

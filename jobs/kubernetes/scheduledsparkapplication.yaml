@@ -20,7 +20,7 @@ spec:
     type: Python
     pythonVersion: "3"
     mode: cluster
-    sparkVersion: 4.1.3
+    sparkVersion: 4.3.0
     image: registry.example.com/lakelog-spark:0.10.0
     mainApplicationFile: local:///opt/lakelog/jobs/run.py
     arguments: [--config, /etc/lakelog/lakelog.toml, --all]
@@ -68,7 +68,7 @@ spec:
     type: Python
     pythonVersion: "3"
     mode: cluster
-    sparkVersion: 4.1.3
+    sparkVersion: 4.3.0
     image: registry.example.com/lakelog-spark:0.10.0
     mainApplicationFile: local:///opt/lakelog/jobs/maintain.py
     arguments: [--config, /etc/lakelog/lakelog.toml, --all]

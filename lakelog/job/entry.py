@@ -6,6 +6,7 @@ import contextlib
 import json
 import os
 import sys
+import warnings
 from collections.abc import Sequence
 
 from lakelog.api.binding.warning_log import print_warnings
@@ -84,6 +85,8 @@ def _print_message(line: str) -> None:
 
 
 def _run_and_report(arguments: Sequence[str], signals: Signals | None = None) -> Outcome:
+    # lakelog is tested with pandas 3, so this would only clutter each job's log.
+    warnings.filterwarnings("ignore", "PySpark does not yet fully support pandas", FutureWarning)
     try:
         with command_line_hints():
             with print_warnings(_print_message):

@@ -57,10 +57,8 @@ def parse_open_end(text: str) -> datetime.datetime | None:
     match = TIME_TEXT.fullmatch(text.strip())
     if match is None:
         raise ValueError(problem)
-    # Before 3.11, Python reads only three or six digits of a fraction.
-    padding = "0" * (6 - len(match[1])) if match[1] else ""
     try:
-        end = datetime.datetime.fromisoformat(match[0] + padding)
+        end = datetime.datetime.fromisoformat(match[0])
     except ValueError:
         raise ValueError(problem) from None
     if end.year < MIN_OPEN_END_YEAR:

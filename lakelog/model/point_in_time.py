@@ -36,7 +36,7 @@ def parse_written_time(at: object) -> datetime.datetime | None:
     """Return a point as a time that has a zone only if one was given, or None if it is not a time."""
     if isinstance(at, str) and not at.isdecimal() and not is_snapshot_reference(at):
         with contextlib.suppress(ValueError):
-            return datetime.datetime.fromisoformat(at.replace("Z", "+00:00"))
+            return datetime.datetime.fromisoformat(at)
     if isinstance(at, datetime.datetime):
         # pandas' NaT differs from itself.
         return at if at == at else None
@@ -84,7 +84,7 @@ def parse_version_or_time(at: At, *, now: int | None = None) -> int | datetime.d
         if at.isdecimal() and len(at) <= MAX_VERSION_DIGITS:
             return int(at)
         try:
-            at = datetime.datetime.fromisoformat(at.replace("Z", "+00:00"))
+            at = datetime.datetime.fromisoformat(at)
         except ValueError as error:
             raise InvalidRequest(
                 f"{at!r} is not a version, a timestamp such as {EXAMPLE_TIMESTAMP}, or a snapshot name."

@@ -23,12 +23,26 @@ NOISY_LOGGERS = (
 _lock = threading.RLock()
 
 
+def _require_library() -> None:
+    """Raise `NotReady` unless Great Expectations 1 is installed.
+
+    On a Python that it does not support yet, ``pip install great-expectations`` falls back to a release before 1.0.
+    """
+    fix = "Run `pip install '.[quality]'` in a lakelog checkout, with Python 3.12 to 3.14."
+    try:
+        import great_expectations
+    except ImportError as error:
+        raise NotReady(f"great-expectations is not installed. {fix}") from error
+    if great_expectations.__version__.startswith("0."):
+        raise NotReady(f"great-expectations {great_expectations.__version__} is too old for lakelog's suites. {fix}")
+
+
 @contextlib.contextmanager
 def use_library() -> Iterator[None]:
     """Let one thread at a time use Great Expectations, without Python warnings and its noisy loggers.
 
     Raises:
-        NotReady: Great Expectations is not installed.
+        NotReady: Great Expectations is missing or too old.
     """
     os.environ.setdefault("GX_ANALYTICS_ENABLED", "false")
     with _lock, warnings.catch_warnings(), contextlib.ExitStack() as levels:
@@ -36,12 +50,7 @@ def use_library() -> Iterator[None]:
         for logger in map(logging.getLogger, NOISY_LOGGERS):
             levels.callback(logger.setLevel, logger.level)
             logger.setLevel(logging.CRITICAL)
-        try:
-            import great_expectations  # noqa: F401
-        except ImportError as error:
-            raise NotReady(
-                "great-expectations is not installed. Run `pip install '.[quality]'` in a lakelog checkout."
-            ) from error
+        _require_library()
         yield
 
 

@@ -40,11 +40,12 @@ def java_home(folder: Path, answer: str) -> str:
         ('openjdk version "21" 2023-09-19', "ok", "21"),
         ('openjdk version "11.0.2" 2019-01-15', "fail", "version 11"),
         ('java version "1.8.0_392"', "fail", "version 8"),
-        ('openjdk version "25.0.1" 2025-10-21', "fail", "version 25"),
+        ('openjdk version "25.0.3" 2026-04-21', "ok", "25"),
+        ('openjdk version "26" 2026-03-17', "fail", "version 26"),
         ("no version at all", "fail", "not a working Java"),
     ],
 )
-def test_java_must_be_17_or_21(
+def test_java_must_be_one_that_spark_supports(
     answer: str, state: str, found: str, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setenv("JAVA_HOME", java_home(tmp_path / "jdk", answer))
@@ -53,7 +54,18 @@ def test_java_must_be_17_or_21(
 
     assert check.state == state
     assert found in check.found
-    assert ("JDK 17 or 21" in check.todo) == (state == "fail")
+    assert ("JDK 25.0.3" in check.todo) == (state == "fail")
+
+
+@pytest.mark.parametrize(("spark_version", "state"), [("4.0.2", "fail"), ("4.1.3", "fail"), ("4.2.0", "ok")])
+def test_java_25_needs_spark_4_2(spark_version, state, tmp_path, monkeypatch):
+    monkeypatch.setenv("JAVA_HOME", java_home(tmp_path / "jdk", 'openjdk version "25.0.3" 2026-04-21'))
+    monkeypatch.setattr("importlib.metadata.version", lambda name: spark_version)
+
+    check = doctor.check_java()
+
+    assert check.state == state
+    assert ("Spark 4.2 or later" in check.todo) == (state == "fail")
 
 
 def test_missing_java_and_wrong_java_home(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:

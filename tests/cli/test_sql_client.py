@@ -1,6 +1,5 @@
 """``lakelog sql`` answers what a SQL client would, and both engines export the same text."""
 
-from importlib.metadata import version
 from unittest.mock import Mock
 
 import pytest
@@ -155,8 +154,7 @@ def test_duckdb_has_the_configured_time_zone(stored, cli, tmp_path, zone, day):
     config.write_text(f'root = "{stored.root}"\n[session.config]\n"spark.sql.session.timeZone" = "{zone}"\n')
     query = LATE_EVENING.format("TIMESTAMPTZ") + ", [TIMESTAMPTZ '2026-01-01 18:45:00Z'] AS t"
     result = cli(["sql", query, "--config", str(config), "--engine", "duckdb", "--format", "csv"])
-    # DuckDB 1, the last for Python 3.10, has no spelling for an offset with minutes.
-    if day is None or (zone == "+05:30" and version("duckdb").startswith("1.")):
+    if day is None:
         assert f"{zone}: DuckDB does not know this time zone" in result.err
     else:
         assert result.out.split() == ["d,t", f'2026-01-0{day},"[""2026-01-01T18:45:00Z""]"'], result.err

@@ -1,4 +1,4 @@
-"""The benchmark's large case gives AUTO CDC's rows on two executors and a 2 GB driver. It needs Spark 4.2."""
+"""The benchmark's large case gives AUTO CDC's rows on two executors and a 2 GB driver. It needs Spark 4.3."""
 
 import argparse
 import sys

@@ -1,6 +1,6 @@
 """Compare lakelog's rows with those of Spark's AUTO CDC, and check the rules in which they differ on purpose.
 
-``nox -s versions`` runs this on Spark 4.2. docs/comparison.md lists the rules.
+``nox -s versions`` runs this on Spark 4.3. docs/comparison.md lists the rules.
 """
 
 from __future__ import annotations

@@ -15,7 +15,7 @@ import pytest
 
 from benchmarks.autocdc_files import date_versions, deliver, to_table, write_next_file
 from benchmarks.autocdc_history import AutoCdcHistory, LakelogHistory
-from benchmarks.autocdc_sides import HISTORY_SERIES, UNPUBLISHED, start_session
+from benchmarks.autocdc_sides import UNPUBLISHED, start_session
 from tests.compatibility.autocdc import QUICK_JAVA, delete, generate_files, report, update
 from tests.table_sizes import set_table_size
 
@@ -101,7 +101,7 @@ def main():
     options = parser.parse_args()
     with (
         tempfile.TemporaryDirectory() as temporary,
-        start_session(Path(temporary), QUICK_JAVA, series=HISTORY_SERIES) as spark,
+        start_session(Path(temporary), QUICK_JAVA) as spark,
     ):
         for name in options.only:
             CHECKS[name](spark, Path(temporary, name), options.seed)

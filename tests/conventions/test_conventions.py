@@ -8,7 +8,6 @@ import re
 from tests.conventions.modules import ROOT, get_module_name, parse_modules
 
 BANNED_CALLS = {
-    "get_type_hints": "inspect.signature with eval_str (Python 3.10 adds an Optional that hides CLI options)",
     "_jvm": "the public DataFrame and SQL API (Spark Connect has no JVM)",
     "_jsc": "the public DataFrame and SQL API (Spark Connect has no JVM)",
     "_jdf": "the public DataFrame and SQL API (Spark Connect has no JVM)",

@@ -79,8 +79,7 @@ def test_bundle_concurrency_timeouts_and_alerts(target: str) -> None:
 def test_bundle_compute_and_libraries(target: str) -> None:
     extras = PROJECT["project"]["optional-dependencies"]
     wheel = "../../dist/*.whl"
-    for_new_python, _, registry_client = extras["avro"]
-    fastavro = for_new_python.removesuffix("; python_version >= '3.11'")
+    fastavro, registry_client = extras["avro"]
     for name, job in bundle(target).items():
         packages = [*extras["quality"], *([fastavro] if name in ("apply", "run", "continuous") else [])]
         for task in job["tasks"]:

@@ -46,13 +46,15 @@ def run_hive_on_postgresql():
 def writer(request, tmp_path_factory):
     """A process with one Spark session, in which the first file has been loaded."""
     folder, is_unity = tmp_path_factory.mktemp(request.param), request.param == "unity"
-    (uniform,) = fetch_jars("io.delta:delta-iceberg_2.13:4.4.1", transitive=False)
     with (
         run_unity_catalog(folder / "server") if is_unity else run_hive_on_postgresql() as catalog,
         run_thrift_server(folder / "thrift", catalog) as url,
         ProcessPoolExecutor(1, multiprocessing.get_context("spawn")) as process,
     ):
-        settings = {**catalog, "spark.jars": ",".join(filter(None, [catalog.get("spark.jars"), str(uniform)]))}
+        settings = dict(catalog)
+        if is_unity:
+            (uniform,) = fetch_jars("io.delta:delta-iceberg_2.13:4.4.1", transitive=False)
+            settings["spark.jars"] += f",{uniform}"
         root = f"{CATALOG}.Sales" if is_unity else "Sales"
         write_config(folder, root, settings, ADD_COLUMNS)
         process.submit(behaviors.start, folder, build_environment(), url, is_unity).result()

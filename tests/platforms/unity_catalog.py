@@ -9,7 +9,10 @@ import os
 import threading
 from collections.abc import Iterator
 from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
+from importlib import metadata
 from pathlib import Path
+
+import pytest
 
 from tests.cluster.servers import fetch_jars, find_free_port, run_server
 
@@ -51,6 +54,8 @@ class Launcher {
 @contextlib.contextmanager
 def run_unity_catalog(folder: Path) -> Iterator[dict[str, str]]:
     """Run a server that has the empty catalog `CATALOG`, and yield the Spark settings for it."""
+    if not metadata.version("pyspark").startswith("4.1."):
+        pytest.skip("Unity Catalog's connector needs Spark 4.1; run `nox -s unity`")
     (connector,) = fetch_jars(f"io.unitycatalog:unitycatalog-spark_4.1_2.13:{CONNECTOR_VERSION}", transitive=False)
     server_jars = fetch_jars(f"io.unitycatalog:unitycatalog-server:{SERVER_VERSION}", pinned=ARMERIA)
     (folder / "etc" / "conf").mkdir(parents=True)

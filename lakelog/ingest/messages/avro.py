@@ -44,7 +44,7 @@ def load_readers(text: str, where: str, *, connect: bool = False) -> dict[str, A
 
     Raises:
         InvalidConfig: A file cannot be read, or is not an Avro schema.
-        NotReady: fastavro is not installed.
+        NotReady: fastavro is missing or too old.
     """
     readers = {}
     shared: list[str] = []
@@ -70,12 +70,16 @@ def build_reader(schemas: Sequence[str], *, framed: bool, connect: bool) -> Avro
 
     Raises:
         ValueError: A schema is invalid.
-        NotReady: fastavro is not installed.
+        NotReady: fastavro is missing or too old.
     """
+    fix = "Run `pip install '.[avro]'` in a lakelog checkout."
     if importlib.util.find_spec("fastavro") is None:
-        raise NotReady(
-            "fastavro is not installed, and Avro requires it. Run `pip install '.[avro]'` in a lakelog checkout."
-        )
+        raise NotReady(f"fastavro is not installed, and Avro requires it. {fix}")
+    import fastavro
+
+    # A platform may bring its own. An older one changes the values of some unions when it resolves a schema.
+    if fastavro.__version_info__ < (1, 15):
+        raise NotReady(f"Avro requires fastavro 1.15 or later, but this is {fastavro.__version__}. {fix}")
     try:
         return AvroReader(schemas, framed=framed, connect=connect)
     except Exception as error:

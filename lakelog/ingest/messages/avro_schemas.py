@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import contextlib
 import io
-import itertools
 from collections.abc import Mapping, Sequence
 from typing import Any
 
@@ -27,10 +26,6 @@ LOGICAL_TYPES = {
 # The real type of a reader's field that the writer lacks. See `_Resolution._fill_in`.
 FILLED_TYPE = "lakelog.type"
 NamedTypes = Mapping[str, Any]
-# Pairs of a union's types, in order, whose first can read the second but changes its values.
-LOSSY_UNIONS = frozenset(
-    [*itertools.product(("float", "double"), ("int", "long")), ("string", "bytes"), ("bytes", "string")]
-)
 
 
 def describe_schema(reader: AvroReader) -> StatedSchema:
@@ -93,27 +88,6 @@ def _list_branches(schema: Any, named_types: NamedTypes) -> list[Any]:
     branches = schema if isinstance(schema, list) else [schema]
     defined = [named_types.get(branch, {"type": branch}) if isinstance(branch, str) else branch for branch in branches]
     return [branch for branch in defined if branch["type"] != "null"]
-
-
-def list_misread_unions(reader: AvroReader) -> list[str]:
-    """List the fields whose values the installed fastavro changes when it resolves a record to another schema.
-
-    Before 1.15, it takes the first type of a union that can read a value, even if a later one matches exactly.
-    """
-    import fastavro
-
-    if reader.resolved is None or tuple(map(int, fastavro.__version__.split(".")[:2])) >= (1, 15):
-        return []
-    named_types = reader.resolved[1]
-
-    def is_misread(schema: Any) -> bool:
-        branches = _list_branches(schema, named_types)
-        pairs = itertools.combinations([branch["type"] for branch in branches], 2)
-        inner = [branch[part] for branch in branches for part in ("items", "values") if part in branch]
-        return not LOSSY_UNIONS.isdisjoint(pairs) or any(map(is_misread, inner))
-
-    fields = [field for record in named_types.values() for field in record.get("fields", ())]
-    return [field["name"] for field in fields if is_misread(field["type"])]
 
 
 def find_record(schemas: Sequence[str]) -> Any:

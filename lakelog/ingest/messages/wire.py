@@ -248,13 +248,6 @@ class WireReader:
                     f" {spell_option('replace')}, or load a new topic with the decode option {READ_LOGICAL_TYPES}=true."
                     " To keep them as they are, set that option to false."
                 )
-        avro_readers = [reader for reader in schemas.readers.values() if isinstance(reader, AvroReader)]
-        if unions := sorted({name for reader in avro_readers for name in avro_schemas.list_misread_unions(reader)}):
-            warnings.append(
-                f"fastavro before 1.15 can change the values of {', '.join(unions)} in messages of an older schema,"
-                " because it reads them as another type of their union. Install fastavro 1.15, which needs Python 3.11,"
-                f" or set the decode option {USE_LATEST} to false."
-            )
         return warnings
 
     def _add_logical_readers(self, schemas: BatchSchemas) -> dict[str, Reader | LogicalReader]:

@@ -34,8 +34,6 @@ def compile_java(pattern: str) -> re.Pattern[str]:
     """Compile a regular expression that is written for Spark."""
     if pattern not in COMPILED:
         python = re.sub(r"\\k<(\w+)>", r"(?P=\1)", re.sub(r"\(\?<(?=\w)", "(?P<", pattern))
-        # Python has possessive quantifiers only from 3.11 on.
-        python = re.sub(r"(\[[^\]]+\]|\\[ds])([*+])\+", r"\1\2(?!\1)", python)
         COMPILED[pattern] = re.compile(python.replace(r"\z", r"\Z"), re.ASCII)
     return COMPILED[pattern]
 

@@ -154,6 +154,7 @@ class SelfTest:
             Step("dataframe", self.append_dataframe, "merge"),
             Step("csv", self.append_csv, "merge"),
             Step("json", self.append_json, "merge"),
+            Step("decode", self.decode_message, "merge"),
             Step("run", self.run_job, "merge"),
             Step("sql", self.query, "run"),
             Step("native", self.read_native, "run"),
@@ -241,6 +242,18 @@ class SelfTest:
         expect(self.topic.append(self._write_file("rows.json", json.dumps(build_record(5, "lee")))).records, 1)
         self.rows[5] = "lee"
         return "appended a JSON file"
+
+    def decode_message(self) -> str:
+        """Load a Debezium message with a time, which Spark's workers decode as they do Kafka's messages."""
+        name = f"{self.name}_decoded"
+        event = {"op": "c", "after": {"id": 1, "seen_at": "2026-01-02T03:04:05Z"}, "source": {"lsn": 1}}
+        file = self._write_file("events.ndjson", json.dumps({"key": {"id": 1}, "value": event}) + "\n")
+        self.other_topics.append(name)
+        topic = self.lake.create_topic(name, key="id BIGINT", value="seen_at TIMESTAMP", config=build_default_config())
+        topic.append(file, decode="debezium")
+        seconds = topic.read().selectExpr("unix_seconds(value.seen_at)").collect()
+        expect([row[0] for row in seconds], [1_767_323_045])
+        return "decoded a change message with a time"
 
     def run_job(self) -> str:
         """Merge the changes in a scheduled run."""

@@ -1,4 +1,7 @@
-"""Convert Spark's types to Arrow's on every supported PySpark."""
+"""Convert Spark's types to Arrow's on every supported PySpark.
+
+Affects: PySpark 4.0 and 4.1.
+"""
 
 from __future__ import annotations
 

@@ -2,7 +2,6 @@
 
 import datetime
 import json
-import re
 import struct
 from collections import Counter
 from decimal import Decimal
@@ -65,10 +64,8 @@ def parse(text, kind):
     if types.is_list(kind):
         return [parse(item, kind.value_type) for item in text]
     if types.is_timestamp(kind):
-        # Python 3.10 needs six digits and a whole offset.
-        clock, fraction, zone = re.fullmatch(r"(.{19})\.?(\d*)(\+00)?", text).groups()
-        time = datetime.datetime.fromisoformat(f"{clock}.{fraction:0<6}")
-        return time.replace(tzinfo=datetime.UTC) if kind.tz else time
+        time = datetime.datetime.fromisoformat(text)
+        return time.replace(tzinfo=datetime.UTC if kind.tz else None)
     converters = {
         types.is_integer: int,
         types.is_decimal: Decimal,

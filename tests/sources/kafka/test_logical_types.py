@@ -17,7 +17,9 @@ import fastavro
 import pytest
 from pyspark import cloudpickle
 
+from lakelog import NotReady
 from lakelog.ingest.messages import json_schemas
+from lakelog.ingest.messages.avro import build_reader
 from lakelog.ingest.messages.decoding import Decoding
 from lakelog.ingest.messages.framing import list_uses, split_bytes
 from lakelog.ingest.messages.logical_types import LogicalReader
@@ -165,7 +167,7 @@ def test_avro_key_of_eight_bytes_is_not_taken_for_a_long(registry):
     assert Setup([(key, {"item": "bolt"})], registry.options).rows == [{"id": 20_000, "item": "bolt"}]
 
 
-def test_union_keeps_its_value_or_warns(registry, monkeypatch):
+def test_union_keeps_its_value(registry, monkeypatch):
     writer = Serializers(registry, "orders")
     fields = [{"name": "amount", "type": ["double", "long"]}, {"name": "safe", "type": ["long", "double"]}]
     sample = [split_bytes(writer.write_avro(build_record(fields), {"amount": ("long", 2**53 + 1), "safe": 1}))]
@@ -173,10 +175,10 @@ def test_union_keeps_its_value_or_warns(registry, monkeypatch):
     reader = Decoding.of({"value": "avro", "use.latest.version": "true", **registry.options}, "decode").readers["value"]
     uses = list_uses(sample, "orders-value")
     ((text, _),) = reader.read_sample(sample, uses)
-    assert (json.loads(text)["amount"] != 2**53 + 1) == bool(reader.list_warnings(uses, {}))
-    monkeypatch.setattr(fastavro, "__version__", "1.14.0")
-    (warning,) = reader.list_warnings(uses, {})
-    assert "can change the values of amount in messages" in warning
+    assert json.loads(text)["amount"] == 2**53 + 1
+    monkeypatch.setattr(fastavro, "__version_info__", (1, 14, 0))
+    with pytest.raises(NotReady, match="fastavro 1.15 or later"):
+        build_reader(['"long"'], framed=False, connect=False)
 
 
 @pytest.mark.integration
