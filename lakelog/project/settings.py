@@ -420,7 +420,7 @@ def find_config_file(folder: Path) -> Path | None:
 
 def _read(file: Path, text: str | None) -> dict[str, Any]:
     try:
-        return tomllib.loads(file.read_text(encoding="utf-8") if text is None else text)
+        return tomllib.loads(file.read_text(encoding="utf-8-sig") if text is None else text)
     except OSError as error:
         raise InvalidConfig(f"{file} cannot be read: {error.strerror}.", file=str(file)) from error
     except (tomllib.TOMLDecodeError, UnicodeDecodeError) as error:

@@ -69,7 +69,7 @@ class FileStore(Store):
     def declare(self, request: SetupRequest, section: Section, *, is_repeated: bool) -> Settings:
         """Put the section into the draft of the file."""
         if not is_repeated or section != self.existing:
-            self.draft.update("topics", request.topic, section, init.describe_section(section))
+            self.draft.put("topics", request.topic, section, init.describe_section(section))
         return self.draft.settings
 
     def save(self) -> None:

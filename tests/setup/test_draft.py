@@ -1,4 +1,6 @@
-"""Sections are added to lakelog.toml and replaced without touching the rest, and order_by declares an ordering."""
+"""Sections are added to lakelog.toml and edited without touching the rest, and order_by declares an ordering."""
+
+import tomllib
 
 import pytest
 
@@ -27,21 +29,59 @@ def file(tmp_path):
     return tmp_path / "lakelog.toml"
 
 
-def test_replacing_keeps_other_sections_and_comments(file):
-    file.write_text(BEFORE)
+def put(file, text, name, section, comments=None):
+    file.write_bytes(text.encode())
     draft = ConfigDraft(root=None, config=str(file))
-    draft.put("topics", "orders", {"sources": [{"directory": "./in", "delete_when": 'op = "D"'}]}, {"sources": "New."})
+    draft.put("topics", name, section, comments)
     draft.write()
-    assert file.read_text() == (
-        '# Our lake\nroot = "./lake"\n\n# Prices come from the ERP.\n[topics.prices]\nsources = ["./prices"]\n\n'
-        '[topics.orders]\n# New.\nsources = [{directory = "./in", delete_when = "op = \\"D\\""}]\n'
-    )
+    return file.read_bytes().decode()
 
 
-def test_inline_section_is_not_replaced(file):
-    file.write_text('root = "./lake"\n[topics]\norders = {key = "id INT"}\n')
-    with pytest.raises(InvalidConfig, match="no section of its own"):
-        ConfigDraft(root=None, config=str(file)).put("topics", "orders", {"key": "id BIGINT"})
+def test_new_section_goes_at_the_end(file):
+    section = {"sources": [{"directory": "./in", "delete_when": 'op = "D"'}]}
+    added = '\n[topics.new]\n# New.\nsources = [{directory = "./in", delete_when = "op = \\"D\\""}]\n'
+    assert put(file, BEFORE, "new", section, {"sources": "New."}) == BEFORE + added
+
+
+def test_comment_above_the_next_section_stays_there(file):
+    section = {"key": "id INT", "sources": [{"directory": "./old", "where": "id > 0"}]}
+    assert put(file, BEFORE, "orders", section) == BEFORE.replace('"./old"\n', '"./old"\nwhere = "id > 0"\n')
+    edited = put(file, BEFORE, "orders", {"key": "id INT"})
+    assert "./old" not in edited
+    assert edited.endswith(BEFORE[BEFORE.index("\n# Prices") :])
+
+
+def test_file_saved_on_windows_keeps_its_line_endings(file):
+    saved = BEFORE.replace("\n", "\r\n")
+    assert put(file, f"\ufeff{saved}", "prices", {"sources": ["./new"]}) == saved.replace("./prices", "./new")
+
+
+LAYOUTS = [
+    "[topics]\na = {key = 'id INT', sources = ['./x']}\n",
+    "[topics]\na.key = 'id INT'\na.settings.input.hazards = 'warn'\n",
+    "[topics.a]\nsettings.input.hazards = 'warn'\nsettings.publish.table = true\n",
+    "[topics.a]\nkey = 'INT'\n[topics.c]\nkey = 'INT'\n[topics.a.settings]\n'input.hazards' = 'warn'\n",
+    "[topics.a]\nkey = 'INT'\n[session]\nmemory = '1g'\n[[topics.a.sources]]\ndirectory = './x'\n",
+    "[topics.a.settings.input]\nhazards = 'warn'\n",
+    "[[topics.a.sources]]\ndirectory = './x'\nwhere = '''tags\n[0]\n= 1'''\n[[topics.a.sources]]\ndirectory = './y'\n",
+    "[topics.a]\nsources = [\n  './x',  # one\n  {directory = './y'},\n]\n",
+]
+SECTIONS = [
+    {"key": "id BIGINT"},
+    {"key": "INT", "value": "v INT", "settings": {"input.hazards": "fail"}, "sources": ["./in"]},
+    {"sources": [{"directory": "./x", "sync": True}], "order_by": ["a", "b"], "settings": {}},
+    {"sources": [{"directory": "./z"}, {"directory": "./y", "where": "a"}], "partitions": 2},
+    {"sources": ["./x", "./y", {"directory": "./z"}], "settings": {"input": {"hazards": "fail"}}},
+]
+
+
+@pytest.mark.parametrize("layout", LAYOUTS)
+@pytest.mark.parametrize("section", SECTIONS)
+def test_any_layout_can_be_edited(file, layout, section):
+    text = f"root = './lake'\n{layout}\n# Prices\n[topics.b]\nkey = 'INT'\n"
+    expected = tomllib.loads(text)
+    expected["topics"]["a"] = section
+    assert tomllib.loads(put(file, text, "a", section)) == expected
 
 
 @pytest.mark.parametrize("order_by", ['"day, revision"', '["day", "revision"]'])
@@ -57,24 +97,12 @@ def test_order_by_must_agree_with_the_settings(file):
         load(config=str(file))
 
 
-def test_updating_keeps_the_place_and_the_comments_of_a_section(file):
-    start = "root = './lake'\n\n# From the shop\n[topics.a]  # Ann's\n# Never reused\nkey = 'id INT'  # see the wiki\n"
-    end = "\n# Prices\n[topics.b]\nkey = 'INT'\n# The end\n"
-    sources = "sources = [\n  # nightly\n  './in#1',  # by SFTP\n]\n"
-    file.write_text(f"{start}{sources}\n[topics.a.settings]\n# For now\ninput.hazards = 'warn'\n{end}")
-    draft = ConfigDraft(root=None, config=str(file))
-    draft.update("topics", "a", {"key": "id INT", "sources": ["./in"], "settings": {"input.hazards": "fail"}}, {})
-    draft.write()
-    changed = '# nightly\n# by SFTP\nsources = ["./in"]\n# For now\nsettings = {"input.hazards" = "fail"}\n'
-    assert file.read_text() == start + changed + end
-
-
-def test_replacing_takes_no_line_of_a_value_for_a_header(file):
-    file.write_text(
-        "root = './lake'\n\n# Topics\n[topics.a]\n[[topics.a.sources]]\ndirectory = './in'\n"
-        "where = '''tags\n[0]\n= 1'''\n"
+def test_editing_keeps_the_place_and_the_comments_of_a_section(file):
+    text = (
+        "root = './lake'\n\n# From the shop\n[topics.a]  # Ann's\n# Never reused\nkey = 'id INT'  # see the wiki\n"
+        "sources = [\n  # nightly\n  './in#1',  # by SFTP\n]\n\n[topics.a.settings]\n# For now\n"
+        "'input.hazards' = 'warn'\n\n# Prices\n[topics.b]\nkey = 'INT'\n# The end\n"
     )
-    draft = ConfigDraft(root=None, config=str(file))
-    draft.put("topics", "a", {"key": "INT"})
-    draft.write()
-    assert file.read_text() == "root = './lake'\n\n# Topics\n\n[topics.a]\nkey = \"INT\"\n"
+    section = {"key": "id BIGINT", "sources": ["./in"], "settings": {"input.hazards": "fail", "publish.table": True}}
+    expected = text.replace("'id INT'", '"id BIGINT"').replace("'./in#1'", '"./in"')
+    assert put(file, text, "a", section) == expected.replace("'warn'\n", '"fail"\n"publish.table" = true\n')
