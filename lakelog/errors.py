@@ -51,6 +51,8 @@ class LakelogError(Exception):
     name = "LAKELOG_ERROR"
     exit_code = 1
     retryable = False
+    # The results of the work that was complete before the error, such as a restore whose publish failed.
+    results: Sequence[Any] = ()
 
     def __init__(
         self, message: str, *, name: str | None = None, effect: str = "", fix: str = "", **details: Any

@@ -430,7 +430,7 @@ class BaseLake:
         *,
         log: str = TRUNCATE,
         dry_run: bool = False,
-        publish: bool | None = None,
+        publish: bool = True,
         pause: bool = False,
     ) -> list[Restored]:
         """Restore every topic to a named snapshot or to a time.
@@ -443,8 +443,8 @@ class BaseLake:
             name: The snapshot name, or a time (a datetime or ISO 8601 text, UTC unless it has a zone).
             log: What to do with log records after the snapshot. See `Topic.restore`.
             dry_run: Only report what would happen.
-            publish: True then audits and publishes each topic. A failure is raised after the other topics are
-                published. False leaves publishing to the next run. So does the default, with a warning.
+            publish: Then audit and publish each topic. A failure is raised after the other topics are published.
+                False leaves publishing to the next run.
             pause: Pause each topic before it is restored. See `Topic.pause`.
 
         Returns:

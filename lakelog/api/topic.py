@@ -1221,7 +1221,7 @@ class Topic(Discoverable):
         *loads: str | os.PathLike[str] | Load | Appended,
         dry_run: bool = False,
         reload: bool = False,
-        publish: bool | None = None,
+        publish: bool = True,
     ) -> Reverted:
         """Make the latest table what it would be had these loads never been appended. Other loads are kept.
 
@@ -1238,8 +1238,7 @@ class Topic(Discoverable):
             dry_run: Return the counts and sample rows without changing anything.
             reload: Let their directory source load the files again at its next run, in their place in the order. This
                 also works for files that are already reverted.
-            publish: True then audits the latest table and updates the published table, as the command does. False
-                leaves that to the next run. So does the default, with a warning.
+            publish: Then audit the latest table and update the published table. False leaves that to the next run.
 
         Returns:
             The number of ``records`` taken out, and the numbers of keys ``added``, ``changed`` and ``removed``.
@@ -1250,8 +1249,7 @@ class Topic(Discoverable):
             LogIncomplete: Compaction or retention has removed records that the result needs, and time travel cannot
                 supply them. Nothing was changed.
             Refused: The latest table was restored, and has to replay a compacted log first (MERGE_NEEDED).
-            GateFailed: With ``publish=True``, the audit failed. The revert stands, and ``details["change"]`` has
-                its result.
+            GateFailed: The audit failed. The revert stands, and ``details["change"]`` has its result.
 
         Cost: reads the log from the load on, and the load's key ranges in two versions of the latest table. Then
         rewrites the files that have its records or rows.
@@ -1381,8 +1379,7 @@ class Topic(Discoverable):
         *,
         log: str = TRUNCATE,
         dry_run: bool = False,
-        unless_there: bool = False,
-        publish: bool | None = None,
+        publish: bool = True,
         pause: bool = False,
     ) -> Restored:
         """Restore the latest table to a snapshot, version or time.
@@ -1396,15 +1393,13 @@ class Topic(Discoverable):
         the log. Configuration, types and other snapshots are never changed.
 
         The restore is atomic. If it is interrupted, `status` shows it as pending and the next write finishes it.
+        Repeating it changes nothing, and sets ``repeated`` in the result, unless the topic has changed since.
 
         Args:
             to: A `Snapshot`, a snapshot name or id, a version of the latest table, or a time.
             log: ``"truncate"`` takes the later records out of the log, and ``"keep"`` leaves them to be merged again.
             dry_run: Only report what would happen.
-            unless_there: Do nothing, and set ``repeated`` in the result, if the topic was already restored to this
-                target and nothing has been appended since.
-            publish: True then audits the latest table and updates the published table, as the command does. False
-                leaves that to the next run. So does the default, with a warning.
+            publish: Then audit the latest table and update the published table. False leaves that to the next run.
             pause: First `pause` the topic, so that no run loads the same input again before `resume`.
 
         Returns:
@@ -1418,12 +1413,11 @@ class Topic(Discoverable):
             LogIncomplete: With ``keep``, later deletes were removed from the log, or it diverges from the snapshot.
             Damaged: The log was modified outside lakelog. Only ``truncate`` recovers from a manual RESTORE or DELETE.
             Conflict: Every attempt hit a commit conflict. The message states whether the restore is pending.
-            GateFailed: With ``publish=True``, the audit failed. The restore stands, and ``details["change"]`` has
-                its result.
+            GateFailed: The audit failed. The restore stands, and ``details["change"]`` has its result.
 
         Example:
             topic.restore("before-backfill", dry_run=True)
-            topic.restore("before-backfill", publish=True)
+            topic.restore("before-backfill")
 
         Cost: reads metadata, copies the truncated records and counts those to replay. It grows with the number of keys
         only if the log was cleaned (offsets are compared), the snapshot is a separate table or its version had too
@@ -1433,7 +1427,7 @@ class Topic(Discoverable):
             raise InvalidRequest(f"log must be truncate or keep, not {log!r}.", effect="Nothing was changed.")
         republishing.check_option(publish)
         with pausing.pause_for_restore(self._context, to, pause=pause, dry_run=dry_run):
-            result = restore.restore_topic(self._context, to, log=log, dry_run=dry_run, unless_there=unless_there)
+            result = restore.restore_topic(self._context, to, log=log, dry_run=dry_run)
         return republishing.conclude(self._context, result, publish=publish)
 
     # ---- cleaning and retention ----

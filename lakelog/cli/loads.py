@@ -9,7 +9,7 @@ import typer
 
 from lakelog.cli.console import output
 from lakelog.cli.console.context import CommandContext, Engine, TopicArgument, register_command
-from lakelog.cli.console.republish import announce_publish, publish_and_report
+from lakelog.cli.console.republish import announce_publish, report_changes
 from lakelog.job.commands.flags import RevertFlags
 from lakelog.model.hints import spell_cli
 from lakelog.model.loads import SHORT_ID_LENGTH, Load, Reverted
@@ -61,6 +61,8 @@ def revert(
     Asks for confirmation. The latest table becomes what it would be had the load never been appended. Its records move
     to the quarantine. A topic with a published table is then audited and published, as in a run.
     """
+    from lakelog.api.operations.recovery.republishing import capture
+
     lake = call.lake([topic], writing=not flags.dry_run)
     target = lake.topic(topic)
     if flags.dry_run or not call.yes:
@@ -74,8 +76,8 @@ def revert(
             announce_publish(lake, [topic], no_publish=flags.no_publish)
             call.confirm(f"Revert {', '.join(names)} in {topic}")
     with output.show_spinner(f"{topic}: reverting"):
-        result = target.revert(*names, reload=flags.reload, publish=False)
-    return publish_and_report(call, lake, [result], _print_reverted, no_publish=flags.no_publish)
+        results, error = capture(lambda: [target.revert(*names, reload=flags.reload, publish=not flags.no_publish)])
+    return report_changes(call, lake, results, _print_reverted, error=error)
 
 
 def _print_reverted(result: Reverted, *, line: Callable[[str], None] = output.print_line) -> None:

@@ -16,12 +16,12 @@ from lakelog.cli.console.context import (
     TopicArgument,
     register_command,
 )
-from lakelog.cli.console.republish import announce_publish, publish_and_report
+from lakelog.cli.console.republish import announce_publish, report_changes
 from lakelog.cli.pausing import offer_pause
 from lakelog.errors import InvalidRequest
 from lakelog.job.commands.flags import RestoreFlags, SnapshotFlags
 from lakelog.model.durations import parse_duration_ms
-from lakelog.model.results import Exported, Imported
+from lakelog.model.results import Exported, Imported, Restored
 from lakelog.model.snapshot_id import check_name
 from lakelog.model.text import format_count, format_size
 
@@ -197,7 +197,7 @@ def restore(
     stay in the log and the next merge replays them. A topic with a published table is then audited and published, as
     in a run.
     """
-    from lakelog.api.operations.recovery import lake_snapshots
+    from lakelog.api.operations.recovery import lake_snapshots, republishing
 
     if all == (topic is not None):
         raise InvalidRequest("Specify either one topic or --all.")
@@ -208,15 +208,15 @@ def restore(
     lake = call.lake([topic] if topic else (), writing=not flags.dry_run)
     skipped: dict[str, str] = {}
 
-    def run(point: str, *, dry: bool, pause: bool = False) -> list[Any]:
-        with output.show_spinner("comparing" if dry else "restoring"):
-            if topic is not None:
-                return [lake.topic(topic).restore(point, log=flags.log, dry_run=dry, publish=False, pause=pause)]
-            results = lake_snapshots.restore_lake(
-                lake._context, point, log=flags.log, dry_run=dry, pause=pause, on_skip=skipped.__setitem__
-            )
-        _print_skipped(skipped)
-        return results
+    def run(point: str, *, dry: bool, pause: bool = False) -> list[Restored]:
+        options: dict[str, Any] = {"log": flags.log, "dry_run": dry, "publish": not flags.no_publish, "pause": pause}
+        try:
+            with output.show_spinner("comparing" if dry else "restoring"):
+                if topic is not None:
+                    return [lake.topic(topic).restore(point, **options)]
+                return lake_snapshots.restore_lake(lake._context, point, on_skip=skipped.__setitem__, **options)
+        finally:
+            _print_skipped(skipped)
 
     point = flags.to
     pause = flags.pause
@@ -235,7 +235,5 @@ def restore(
             point = planned[0].id
         call.confirm(f"Restore {topic or f'every topic of {lake.root}'} to {point}")
         pause = pause or offer_pause(call, lake, [result.topic for result in planned])
-    results = run(point, dry=False, pause=pause)
-    return publish_and_report(
-        call, lake, results, reports.print_restored, no_publish=flags.no_publish, skipped=skipped if all else None
-    )
+    results, error = republishing.capture(lambda: run(point, dry=False, pause=pause))
+    return report_changes(call, lake, results, reports.print_restored, error=error, skipped=skipped if all else None)

@@ -309,6 +309,27 @@ def validate_progress(log: TopicLog, state: Progress) -> Progress:
     return state
 
 
+def get_positions(state: Progress) -> dict[int, tuple[int, int]]:
+    """Return the offset and epoch up to which each partition is merged."""
+    return {index: (mark.offset, mark.epoch) for index, mark in state.marks.items()}
+
+
+def is_changed_by_hand(log: TopicLog, state: Progress) -> bool:
+    """Return whether another writer may have changed the latest table's rows since it reached its current progress."""
+    if state.has_open_restore:
+        return True
+    is_changed = False
+    for row in open_silver(log).history(ROLLBACK_SEARCH_LIMIT):
+        recorded = parse_commit_progress(row)
+        if recorded is None:
+            is_changed = is_changed or _is_external_change(row)
+        elif recorded.restore != state.restore or get_positions(recorded) != get_positions(state):
+            break
+        elif is_changed:
+            return True
+    return False
+
+
 def _was_rolled_back(rows: Sequence[Row], marks: Mapping[int, PartitionProgress]) -> bool:
     """Return whether an external writer changed the progress since lakelog last recorded it in a commit.
 

@@ -77,7 +77,8 @@ class Reverted(Result):
         kept: The number of records that stay in the log, because those dumps had the same rows.
         reloads: The files that the next run loads again.
         undo: The call or command that undoes it. None in a dry run, or if nothing was changed.
-        published: The publish that followed, if ``publish=True`` was given and the topic has a published table.
+        published: The publish that followed, if the topic has a published table.
+        publish_error: The error that prevented that publish, as JSON.
         view: The catalog view that readers query, if the topic has no published table.
         periods: In a dry run, the numbers of periods that would be ``added``, ``changed`` and ``removed`` in the
             history table. None if the topic has no such table, or the load has no records.
@@ -119,6 +120,7 @@ class Reverted(Result):
     reloads: list[str] = field(default_factory=list)
     undo: str | None = None
     published: Published | None = None
+    publish_error: dict[str, Any] | None = None
     view: str | None = None
     periods: dict[str, int] | None = None
 

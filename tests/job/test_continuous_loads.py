@@ -107,7 +107,7 @@ def test_cycles_load_audit_and_compact_only_when_needed(spark, tmp_path, monkeyp
         assert sum("partition=0/segment=0/" in uri for uri in DeltaTable(topic.bronze.path).file_uris()) == 1
         write(tmp_path / "in", "3.ndjson", "k3")
         yield
-        topic.revert("2.ndjson")
+        topic.revert("2.ndjson", publish=False)
         yield
 
     (report,) = lake.run(config, every="0.001 s", stop=Script(script()))
@@ -172,7 +172,7 @@ def test_catalog_lake_follows_the_restore_and_erasure_of_another_process(spark, 
         yield
         assert orders.read_published() == {1: "wrong", 2: "new"}
         with act_as_another_process():
-            orders.topic.restore("first")
+            orders.topic.restore("first", publish=False)
         yield
         assert orders.read_published() == {1: "new", 2: "new"}
         with act_as_another_process():
@@ -349,7 +349,7 @@ def test_kills_an_outage_and_a_revert_end_with_the_right_tables(spark, tmp_path,
         service.wait_for(lambda: {("stream", "recovered"), ("files", "recovered")} <= set(receiver.list_events()))
 
         # Another process reverts a load.
-        lake.topic("files").revert("2.ndjson")
+        lake.topic("files").revert("2.ndjson", publish=False)
         service.wait_for(lambda: is_current({"a": "x", "b": "x"}))
 
         # SIGKILL arrives between an append and its publish.
@@ -409,7 +409,7 @@ def test_process_follows_the_changes_of_another_and_stops_during_a_merge(spark, 
         unwanted = write(tmp_path / "in", "2.ndjson", "c")
         wait_for("a", "b", "c")
         unwanted.unlink()
-        topic.restore("first")
+        topic.restore("first", publish=False)
         write(tmp_path / "in", "3.ndjson", "d")
         topic.erase("a")
         wait_for("b", "d")

@@ -137,7 +137,7 @@ def test_main_prints_one_line_and_returns(
     assert main(["restore", "--topic=orders", "--to=friday", "--dry-run"]) is None
     assert topic.called["restore"] == (
         ("friday",),
-        {"log": "truncate", "dry_run": True, "unless_there": True, "publish": False, "pause": False},
+        {"log": "truncate", "dry_run": True, "publish": True, "pause": False},
     )
     assert main(["merge", "--help"]) is None
 

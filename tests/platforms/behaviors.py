@@ -191,14 +191,14 @@ class Behaviors:
     def revert(self) -> None:
         wrong = write(self.topic, {1: "wrong", 2: "wrong"}, revision=999)
         self.change({2: "sent"})
-        self.topic.revert(wrong)
+        self.topic.revert(wrong, publish=False)
         self.publish_rows()
 
     def restore_version(self) -> None:
         before, version = dict(self.rows), tables.read_latest_version(self.lake.spark, self.topic.silver)
         self.change({1: None, 2: "lost"})
         self.publish_rows()
-        self.topic.restore(version)
+        self.topic.restore(version, publish=False)
         self.rows = before
         self.publish_rows()
 

@@ -47,7 +47,7 @@ def test_runs_and_recovery_across_the_switch_to_deletion_vectors(spark, tmp_path
             topic.merge()
             assert summarize(topic.publish()) == ("incremental", 1, 2, 0)
             assert has_vectors(published)
-            topic.revert(bad)
+            topic.revert(bad, publish=False)
             reverted = topic.publish()
             assert summarize(reverted) == ("incremental", 0, 2, 1)
 

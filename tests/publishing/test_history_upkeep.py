@@ -38,8 +38,7 @@ def test_a_revert_or_restore_that_changes_no_live_row_changes_the_past(lake):
     plans.merge()
     assert summarize(plans.publish()) == ("incremental", 1, 1, 0)
 
-    with pytest.warns(LakelogWarning, match="plans/history still see the earlier rows"):
-        plans.revert(late)
+    plans.revert(late, publish=False)
     assert plans.status().history.state == "behind"
     assert summarize(plans.publish()) == ("compare", 0, 1, 1)
     assert list_periods(plans) == before

@@ -74,7 +74,7 @@ def test_a_restore_publishes_the_keys_that_it_changed(lake, monkeypatch):
     customers = create_published(lake)
     bad = put(customers, k1="bad", k2=None, k5="bad")
     customers.publish()
-    customers.restore(bad.version - 1)
+    customers.restore(bad.version - 1, publish=False)
     # This record reuses the offset of the bad one for its key.
     put(customers, k1="good")
     set_table_size(monkeypatch, "large")
@@ -89,7 +89,7 @@ def test_a_restore_that_undoes_a_manual_edit_compares_all_rows(lake, monkeypatch
     set_table_size(monkeypatch, "large")
     lake.spark.sql(f"UPDATE {customers.log.silver.sql()} SET value.email = 'edited' WHERE key.id = 1")
     assert summarize(customers.publish()) == ("compare", 0, 1, 0)
-    customers.restore(good)
+    customers.restore(good, publish=False)
     assert summarize(customers.publish()) == ("compare", 0, 1, 0)
 
 

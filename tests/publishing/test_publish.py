@@ -94,7 +94,7 @@ def test_follows_a_restore_and_a_rebuild(lake):
     customers = create_published(lake)
     bad = put(customers, k1="bad", k2=None, k5="bad")
     customers.publish()
-    customers.restore(bad.version - 1)
+    customers.restore(bad.version - 1, publish=False)
     assert summarize(customers.publish()) == ("compare", 1, 1, 1)
     assert read_published(customers) == [(1, "a"), (2, "b"), (3, "c"), (4, "d")]
     customers.merge(rebuild=True)

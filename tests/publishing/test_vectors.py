@@ -59,10 +59,10 @@ def test_revert_restore_and_erase_across_the_switch(lake, monkeypatch):
     put(customers, k2="b2", k3=None)
     customers.publish()
 
-    customers.revert(early)
+    customers.revert(early, publish=False)
     assert summarize(customers.publish()) == ("incremental", 0, 1, 0)
     assert read_without_java(customers) == read_published(customers) == [(1, "a"), (2, "b2"), (4, "d")]
-    customers.restore(original)
+    customers.restore(original, publish=False)
     assert summarize(customers.publish()) == ("incremental", 1, 1, 0)
     assert has_vectors(customers, "silver")
     customers.erase({"id": 4})

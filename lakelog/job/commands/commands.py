@@ -10,7 +10,7 @@ import traceback
 from argparse import Namespace
 from collections.abc import Callable, Iterator, Sequence
 from dataclasses import dataclass, field, replace
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING
 
 from lakelog.errors import InvalidRequest, LakelogError, NotReady
 from lakelog.ingest.options import KAFKA_OPTIONS
@@ -24,7 +24,6 @@ from lakelog.job.commands.flags import (
     RunFlags,
     VerifyFlags,
 )
-from lakelog.job.commands.republish import Republished, find_worst_error, republish
 from lakelog.log.ledger import InputToken
 from lakelog.model.checks import build_report, list_failed
 from lakelog.model.text import hints_for_topic
@@ -38,8 +37,7 @@ from lakelog.storage.local_spark.crashes import translate_crash, translate_crash
 if TYPE_CHECKING:
     from lakelog.api.base_lake import BaseLake
     from lakelog.api.topic import Topic
-    from lakelog.model.loads import Reverted
-    from lakelog.model.results import Restored, Result
+    from lakelog.model.results import Result
     from lakelog.run.engines import Engines
     from lakelog.run.reporting.cycles import Cycle
     from lakelog.sources.configured import Source
@@ -238,39 +236,30 @@ def _snapshot(work: JobContext) -> Outcome:
 
 def _restore(work: JobContext) -> Outcome:
     from lakelog.api.operations.recovery.lake_snapshots import restore_lake
+    from lakelog.api.operations.recovery.republishing import capture
 
     args = work.given
-    skipped = dict[str, str]()
+    options = {"log": args.log, "dry_run": args.dry_run, "publish": not args.no_publish, "pause": args.pause}
     if not args.all:
-        change = work.topic.restore(
-            args.to, log=args.log, dry_run=args.dry_run, unless_there=True, publish=False, pause=args.pause
-        )
-        return _publish_change(work, change)
-    restored = restore_lake(
-        work.lake._context, args.to, log=args.log, dry_run=args.dry_run, pause=args.pause, on_skip=skipped.__setitem__
-    )
-    if args.dry_run or args.no_publish:
-        return Outcome(json.dumps({"restored": [result.to_dict() for result in restored], "skipped": skipped}))
-    results = [republish(work.lake, result) for result in restored]
-    return _report_published({"restored": [result.to_dict() for result in results], "skipped": skipped}, results)
+        results, error = capture(lambda: [work.topic.restore(args.to, **options)])
+        return _report_change(results[0].to_json(), error)
+    skipped = dict[str, str]()
+    results, error = capture(lambda: restore_lake(work.lake._context, args.to, on_skip=skipped.__setitem__, **options))
+    report = {"restored": [result.to_dict() for result in results], "skipped": skipped}
+    return _report_change(json.dumps(report, default=str), error)
 
 
 def _revert(work: JobContext) -> Outcome:
-    result = work.topic.revert(*work.given.load, dry_run=work.given.dry_run, reload=work.given.reload, publish=False)
-    return _publish_change(work, result)
+    from lakelog.api.operations.recovery.republishing import capture
+
+    args = work.given
+    options = {"dry_run": args.dry_run, "reload": args.reload, "publish": not args.no_publish}
+    results, error = capture(lambda: [work.topic.revert(*args.load, **options)])
+    return _report_change(results[0].to_json(), error)
 
 
-def _publish_change(work: JobContext, change: Reverted | Restored) -> Outcome:
-    if work.given.dry_run or work.given.no_publish:
-        return Outcome(change.to_json())
-    result = republish(work.lake, change)
-    return _report_published(result.to_dict(), [result])
-
-
-def _report_published(report: dict[str, Any], results: Sequence[Republished]) -> Outcome:
-    text = json.dumps(report, default=str)
-    error = find_worst_error(results)
-    return Outcome(text) if error is None else build_failure(error, report=text)
+def _report_change(report: str, error: LakelogError | None) -> Outcome:
+    return Outcome(report) if error is None else build_failure(error, report=report)
 
 
 def _pause(work: JobContext) -> Outcome:

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import datetime
 from dataclasses import dataclass, field
+from typing import Any
 
 from lakelog.model.results.publishing import Published
 from lakelog.model.results.result import Result, label_lines
@@ -103,7 +104,8 @@ class Restored(Result):
         replay: If the log is kept, partition to the offset range [first, end) that the next merge applies again.
         replay_records: The number of records in those ranges.
         undo: The call or command that undoes it. None in a dry run, or if nothing was changed.
-        published: The publish that followed, if ``publish=True`` was given and the topic has a published table.
+        published: The publish that followed, if the topic has a published table.
+        publish_error: The error that prevented that publish, as JSON.
         warnings: Anything else that needs attention, as sentences.
         returning: Partition to the offset range [first, end) that an earlier version of the log supplies.
         reloading: The removed files and positions that their sources will read again, oldest first.
@@ -157,6 +159,7 @@ class Restored(Result):
     replay_records: int = 0
     undo: str | None = None
     published: Published | None = None
+    publish_error: dict[str, Any] | None = None
     warnings: list[str] = field(default_factory=list)
     returning: dict[int, tuple[int, int]] = field(default_factory=dict)
     reloading: list[RemovedInput] = field(default_factory=list)

@@ -16,7 +16,14 @@ from lakelog.log.loads import Appends
 from lakelog.log.truncation import Truncation
 from lakelog.metadata import snapshot_registry
 from lakelog.metadata.control_rows import collect_control_rows
-from lakelog.metadata.progress import Progress, parse_control_rows, read_progress, read_stored_progress
+from lakelog.metadata.progress import (
+    Progress,
+    get_positions,
+    is_changed_by_hand,
+    parse_control_rows,
+    read_progress,
+    read_stored_progress,
+)
 from lakelog.metadata.tail import LogEnd
 from lakelog.model.loads import BatchRow
 from lakelog.model.records import build_lookup
@@ -258,17 +265,17 @@ def require_replayable(log: TopicLog, target: RestoreTarget, end: LogEnd) -> Non
             )
 
 
-def is_already_restored(log: TopicLog, target: RestoreTarget, end: LogEnd) -> bool:
-    """Return whether the topic was already restored to ``target`` and nothing has been appended since."""
+def is_already_restored(log: TopicLog, target: RestoreTarget, end: LogEnd, *, mode: str) -> bool:
+    """Return whether the topic was already restored to ``target``, and has not changed since."""
     try:
         state = read_progress(log)
     except Damaged:
         return False
-    positions = [
-        {index: (mark.offset, mark.epoch) for index, mark in candidate.marks.items()}
-        for candidate in (state, target.state)
-    ]
-    return state.restore is not None and positions[0] == positions[1] and state.next == end.ends()
+    if state.restore is None or get_positions(state) != get_positions(target.state):
+        return False
+    if mode != KEEP and state.next != end.ends():
+        return False
+    return not is_changed_by_hand(log, state)
 
 
 def build_result(

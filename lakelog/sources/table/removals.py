@@ -181,4 +181,4 @@ def describe_current_rows(source: TableSettings, version: int) -> str:
 
 def spell_revert(topic: str, *names: str) -> str:
     """Return the command or call that reverts versions and publishes the result."""
-    return choose_hint(spell_command("revert", topic, *names, publish=True), spell_command("revert", topic, *names))
+    return spell_command("revert", topic, *names)

@@ -358,7 +358,10 @@ def is_replayable(model, state: Timeline) -> bool:
 def restore(episode):
     model = episode.model
     point, target = draw_state(episode)
-    result = episode.topic.restore(point)
+    result = episode.topic.restore(point, publish=False)
+    if result.repeated:
+        assert model.timeline == model.merged == target
+        return None
     is_off_history = not starts_with(model.timeline, target)
     model.restore(target)
     if result.returning or (is_off_history and LOG_NOT_RETURNED not in result.warnings):
@@ -389,7 +392,7 @@ def undo(episode):
     if episode.chance(0.5):
         _append(episode, episode.draw_batch(), None, native=not episode.widened)
     episode.note(result.undo)
-    undone = eval(result.undo.replace("publish=True", "publish=False"), {"lake": episode.lake})
+    undone = eval(result.undo.removesuffix(")") + ", publish=False)", {"lake": episode.lake})
     assert undone.warnings == []
     model.restore(before.timeline)
     model.merged = merged
@@ -401,7 +404,7 @@ def restore_keeping_log(episode):
     model = episode.model
     point, target = draw_state(episode)
     try:
-        episode.topic.restore(point, log="keep")
+        episode.topic.restore(point, log="keep", publish=False)
     except (LogIncomplete, OffsetOutOfRange) as error:
         episode.note(error.name)
         assert not is_replayable(model, target), error
@@ -421,7 +424,7 @@ def revert(episode):
     if not records:
         return
     try:
-        result = episode.topic.revert(*chosen)
+        result = episode.topic.revert(*chosen, publish=False)
     except (LogIncomplete, Refused) as error:
         episode.note(error.name)
         assert error.name in model.list_refusals([*records, *model.find_agreed(load.id for load in chosen)]), error
@@ -468,7 +471,7 @@ def correct_file(episode):
     append_file(bad)
     reverted = [model.append(message, episode.clock()) for message in bad]
     _append(episode, later, None, native=not episode.widened)
-    episode.topic.revert(file)
+    episode.topic.revert(file, publish=False)
     model.revert(reverted)
     try:
         append_file(list(fixed.values()))

@@ -9,7 +9,7 @@ from pathlib import Path
 import pytest
 
 from lakelog import Lake
-from lakelog.errors import Damaged, InvalidRequest, LakelogWarning, NotFound
+from lakelog.errors import Damaged, InvalidRequest, NotFound
 from lakelog.job import entry
 from lakelog.recovery.restore import restore
 from lakelog.sources.append import append_from
@@ -93,10 +93,10 @@ def test_the_advice_works_over_connect_in_a_catalog(spark, tmp_path):
 def recover(lake, folder, kind):
     shop = Shop(lake, folder, kind)
     (shop.inbox / "d3.csv").unlink()
-    restored = shop.topic.restore(shop.good, publish=True)
+    restored = shop.topic.restore(shop.good)
     shop.assert_publishes(1)
     assert (names(restored.reloading), names(restored.lost)) == (["d2.csv"], ["d3.csv"])
-    assert restored.keep_out == ["lake.topic('orders').revert('d2.csv', publish=True)"]
+    assert restored.keep_out == ["lake.topic('orders').revert('d2.csv')"]
 
     follow(lake, *restored.keep_out)
     shop.run()
@@ -151,9 +151,9 @@ def test_commands_and_their_undos_work_after_further_runs(lake, tmp_path, cli, c
     shop.run()
     shop.assert_publishes(1, 2, 3, 4)
 
-    with pytest.warns(LakelogWarning, match="still see the earlier rows.* publish=True"):
-        shop.topic.revert("d2.csv")
-    assert shop.topic.revert("d2.csv", publish=True).published.deleted == 1
+    assert shop.topic.revert("d2.csv", publish=False).published is None
+    shop.assert_publishes(1, 2, 3, 4)
+    assert shop.topic.revert("d2.csv").published.deleted == 1
     shop.assert_publishes(1, 3, 4)
     assert shop.topic.verify().problems == []
 
@@ -256,7 +256,7 @@ def test_an_undo_is_skipped_only_once_its_unmerged_records_are_back(lake):
     append_records(topic, a="1")
     version = topic.merge().version
     append_records(topic, b="1")
-    undo = topic.restore(version).undo.replace("publish=True", "unless_there=True")
+    undo = topic.restore(version).undo
     assert not follow(lake, undo).repeated
     topic.merge()
     assert (read_live(topic), topic.quarantined().count()) == ({"a": "1", "b": "1"}, 0)
@@ -298,7 +298,7 @@ def test_a_snapshot_replaces_a_lost_latest_table_and_the_advice_requeues_an_arch
     (inbox / "d2.csv").unlink()
     shutil.rmtree(topic.silver.path)
 
-    (restored,) = lake.restore("good", publish=True)
+    (restored,) = lake.restore("good")
     assert (read_published(topic), restored.undo) == ([("a", "1")], None)
     follow(lake, *restored.keep_out, *restored.bring_back)
     append_from(topic, [DirectorySource(str(inbox))])

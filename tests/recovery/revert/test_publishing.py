@@ -1,4 +1,4 @@
-"""The commands and jobs that revert or restore end by auditing and publishing."""
+"""A revert or restore ends by auditing and publishing, in a command, a job and Python."""
 
 from __future__ import annotations
 
@@ -44,8 +44,27 @@ def test_the_job_that_restores_a_lake_publishes(lake, capsys):
 def test_a_lake_is_restored_and_published_in_python(lake):
     customers, _ = publish_bad_load(lake)
     customers.snapshot("before", at=1)
-    (restored,) = lake.restore("before", publish=True)
+    (restored,) = lake.restore("before")
     assert (restored.published.deleted, read_published(customers)) == (1, GOOD)
+
+
+@pytest.mark.required
+def test_python_publishes_and_a_repeated_restore_is_skipped_everywhere(lake, cli, capsys):
+    customers, _ = publish_bad_load(lake)
+    first = customers.restore(1)
+    assert (first.repeated, read_published(customers)) == (False, GOOD)
+    arguments = ["--root", lake.root, "--to", "1"]
+    assert "already at" in cli(["restore", "customers", *arguments, "--yes"]).out
+    assert entry.run("restore", ["--topic", "customers", *arguments]) == 0
+    assert json.loads(capsys.readouterr().out)["repeated"]
+    again = customers.restore(1)
+    assert (again.repeated, again.epoch, again.undo) == (True, first.epoch, None)
+
+    # The progress does not show a change by hand, which a restore must still undo.
+    lake.spark.sql(f"DELETE FROM {customers.silver.sql()} WHERE key.id = 1")
+    assert not customers.restore(1).repeated
+    assert (customers.latest().count(), read_published(customers)) == (len(GOOD), GOOD)
+    assert customers.restore(1).repeated
 
 
 def test_a_failed_audit_holds_the_publish_back_and_the_change_stands(lake, tmp_path, cli, capsys):
@@ -63,6 +82,6 @@ def test_a_failed_audit_holds_the_publish_back_and_the_change_stands(lake, tmp_p
     assert (restored.code, restored.out.startswith("customers: restored to")) == (3, True)
     assert "its published table still has the earlier rows" in restored.err
     with pytest.raises(GateFailed, match="still has the earlier rows") as failed:
-        customers.restore(1, publish=True)
+        customers.restore(1)
     assert failed.value.details["change"]["version"] == 1
     assert (1, "wrong") in read_published(customers)

@@ -211,10 +211,10 @@ def test_when_a_restore_warns(source, is_versioned, keys_repeat, warns):
 @pytest.mark.parametrize(
     ("is_nested", "first_read", "is_adopted", "endings"),
     [
-        (False, 0, False, [".revert('v2', 'v4', publish=True)`."]),
-        (True, 0, False, [".revert('v2', publish=True)`."]),
+        (False, 0, False, [".revert('v2', 'v4')`."]),
+        (True, 0, False, [".revert('v2')`."]),
         (False, 2, False, ["repeat init with replace=True."]),
-        (False, 2, True, ["events that correct their rows.", ".revert('v2', 'v4', publish=True)`."]),
+        (False, 2, True, ["events that correct their rows.", ".revert('v2', 'v4')`."]),
     ],
 )
 def test_the_warning_of_a_restore_names_the_revert(is_nested, first_read, is_adopted, endings):

@@ -11,10 +11,10 @@ from lakelog.api.operations.inspection import describe_snapshots
 from lakelog.api.operations.pausing import pause_for_restore
 from lakelog.api.operations.recovery import republishing
 from lakelog.api.topic import Topic
-from lakelog.errors import NOTHING_WRITTEN, Damaged, InvalidRequest, LakelogError, NotFound, Refused
+from lakelog.errors import NOTHING_WRITTEN, Damaged, InvalidRequest, NotFound, Refused
 from lakelog.metadata import snapshot_registry
 from lakelog.metadata.pause import is_stopped
-from lakelog.metadata.progress import read_progress
+from lakelog.metadata.progress import is_changed_by_hand, read_progress
 from lakelog.model.durations import parse_duration_ms
 from lakelog.model.point_in_time import (
     EXAMPLE_TIMESTAMP,
@@ -94,7 +94,7 @@ def restore_lake(
     *,
     log: str,
     dry_run: bool,
-    publish: bool | None = False,
+    publish: bool,
     pause: bool = False,
     on_skip: OnSkip = log_skipped,
 ) -> list[Restored]:
@@ -118,25 +118,10 @@ def restore_lake(
         with pause_for_restore(topic._context, to, pause=pause, dry_run=dry_run):
             results.append(
                 _report_unchanged(topic, target, log=log, dry_run=dry_run)
-                or topic.restore(when or points[topic.name], log=log, dry_run=dry_run, unless_there=True, publish=False)
+                or topic.restore(when or points[topic.name], log=log, dry_run=dry_run, publish=False)
             )
-    return _conclude_all([topic for topic, _ in targets], results, publish=publish)
-
-
-def _conclude_all(topics: list[Topic], results: list[Restored], *, publish: bool | None) -> list[Restored]:
-    """Publish the restored topics. One that fails its audit does not hold up the others."""
-    concluded = []
-    errors = []
-    for topic, result in zip(topics, results, strict=True):
-        try:
-            concluded.append(republishing.conclude(topic._context, result, publish=publish))
-        except LakelogError as error:
-            errors.append(error)
-    for other in errors[1:]:
-        log_warning("%s", other)
-    if errors:
-        raise errors[0]
-    return concluded
+    contexts = [topic._context for topic, _ in targets]
+    return republishing.conclude_all(list(zip(contexts, results, strict=True)), publish=publish)
 
 
 def _find_snapshots(context: LakeContext, topics: list[Topic], name: str, on_skip: OnSkip) -> dict[str, str]:
@@ -183,7 +168,7 @@ def _report_unchanged(topic: Topic, target: plan.RestoreTarget, *, log: str, dry
         return None
     if end.intent is not None or end.epoch != target.id.epoch or not state.next == target.state.next == end.ends():
         return None
-    if state.snapshot_id != target.id:
+    if state.snapshot_id != target.id or is_changed_by_hand(topic.log, state):
         return None
     result = plan.build_result(topic.log, target, {}, end, {}, mode=log)
     return replace(result, epoch=end.epoch, repeated=True, dry_run=dry_run)

@@ -22,14 +22,10 @@ from lakelog.recovery.revert.target import is_named
 def spell_restore(topic: str, to: UndoPoint | int, *, publish: bool = True, **options: object) -> str:
     """Return the call or command that restores a topic."""
     point = to if isinstance(to, int) else str(to)
+    options["publish"] = None if publish else False
     return choose_hint(
-        spell_command("restore", topic, point, **options, publish=publish),
-        spell_command("restore", topic, to=point, **options, publish=None if publish else False),
+        spell_command("restore", topic, point, **options), spell_command("restore", topic, to=point, **options)
     )
-
-
-def _spell_revert(topic: str, name: str) -> str:
-    return choose_hint(spell_command("revert", topic, name, publish=True), spell_command("revert", topic, name))
 
 
 def _spell_undo_and_revert(topic: str, undo: UndoPoint, revert: str, *, is_paused: bool) -> list[str]:
@@ -93,7 +89,7 @@ def add_commands(
     suspect = next((removal for removal in removals if removal.input.records), None)
     if suspect is None or _is_database_read(suspect):
         return result
-    revert = _spell_revert(result.topic, _name_uniquely(suspect, appends))
+    revert = spell_command("revert", result.topic, _name_uniquely(suspect, appends))
     instead = [] if undo is None else _spell_undo_and_revert(result.topic, undo, revert, is_paused=is_paused)
     keep_out = []
     if suspect.is_source_file:

@@ -38,14 +38,14 @@ LOG_NOT_RETURNED = (
 )
 
 
-def restore_topic(context: TopicContext, to: Point, *, log: str, dry_run: bool, unless_there: bool) -> Restored:
+def restore_topic(context: TopicContext, to: Point, *, log: str, dry_run: bool) -> Restored:
     """Restore the latest table to a snapshot, version or time."""
     time_checks.require_past(to)
     attempts = Attempts(context.name, "could not start the restore", effect="Nothing was changed.")
     while attempts.start_next():
         planned = _plan_restore(context, to, log, dry_run=dry_run)
         report = _describe(context, planned, log)
-        if unless_there and _is_there(context, planned):
+        if _is_there(context, planned, log):
             return replace(report, epoch=planned.end.epoch, repeated=True, dry_run=dry_run)
         if log == plan.KEEP:
             report = plan.add_replay_counts(context.log, planned.target, planned.end, report)
@@ -150,9 +150,9 @@ def _describe(context: TopicContext, planned: _Planned, mode: str) -> Restored:
     )
 
 
-def _is_there(context: TopicContext, planned: _Planned) -> bool:
+def _is_there(context: TopicContext, planned: _Planned, mode: str) -> bool:
     """Return whether the same restore has been done, and nothing since."""
-    if planned.damaged or not plan.is_already_restored(context.log, planned.target, planned.end):
+    if planned.damaged or not plan.is_already_restored(context.log, planned.target, planned.end, mode=mode):
         return False
     if planned.reinstatement is None:
         return True
