@@ -166,7 +166,7 @@ class Orders:
 
     def restore(self, spark) -> None:
         """Restore the version of the latest table from before the last changes."""
-        Lake(spark, self.schema).topic("orders").restore(self._earlier_version)
+        Lake(spark, self.schema).topic("orders").restore(self._earlier_version, publish=False)
 
     def read_versions(self, spark, table: str = "orders_published") -> dict[int, int]:
         """Return the version of each key in a table."""
