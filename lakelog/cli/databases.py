@@ -85,7 +85,7 @@ def replicate(
     database = draft.settings.databases[name]
     settings = replace(draft.settings, databases={name: database})
     root.validate_lake(settings, creating=True)
-    lake = call.start_spark(settings, writing=not dry_run)
+    lake = call.start_spark(settings)
     if dry_run:
         if not call.json:
             output.print_line(f"would add to {draft.file}:\n{draft.addition}" if draft.addition else f"{draft.file}:")

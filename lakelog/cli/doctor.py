@@ -23,7 +23,7 @@ from lakelog.model.text import Diagnosis, format_count, format_size, hints_for_t
 from lakelog.project.settings import Settings
 from lakelog.sources.kafka.diagnosis import check_source
 from lakelog.sources.kafka.settings import KafkaSettings
-from lakelog.storage import databricks_connect, object_store
+from lakelog.storage import databricks_connect, object_store, single_writer
 from lakelog.storage.deltars import stores
 from lakelog.storage.local_spark import class_archive, log_store, prerequisites
 from lakelog.storage.local_spark.startup import can_archive_classes
@@ -250,8 +250,10 @@ def check_s3_writers(settings: Settings) -> Iterator[Check]:
     if store == log_store.LOG_STORE:
         problem = object_store.explain_unconditional_spark(root, conf) or _probe_store(settings)
         risk = object_store.describe_unconditional_commits(root, problem) if problem else None
-    if risk:
-        yield Check("two writers", "warn", risk.problem.removesuffix("."), risk.fix)
+    if risk and single_writer.is_declared():
+        yield Check("two writers", "ok", f"a single writer is declared with {single_writer.VARIABLE}")
+    elif risk:
+        yield Check("two writers", "fail", risk.problem.removesuffix("."), risk.fix)
     else:
         yield Check("two writers", "ok", f"{scheme}:// with {store}")
     if store == log_store.LOG_STORE and not has_launcher():

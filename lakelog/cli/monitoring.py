@@ -158,7 +158,7 @@ def verify(
     first = topic[:1] if topic else ()
     # The usual checks would reject a lake that has lost a log, or its list of topics.
     is_repairable = flags.repair and root.has_topic_tables(call.settings(), first)
-    lake = call.start_spark(call.settings(), writing=False) if is_repairable else call.lake(first)
+    lake = call.start_spark(call.settings()) if is_repairable else call.lake(first)
     names = topic or flags.list_topics(lake)
     run_on_names(
         call,

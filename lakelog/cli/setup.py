@@ -111,7 +111,7 @@ def set_up(
     source = request.source
     settings = draft.settings.with_sources([source, *draft.settings.sources.get(request.topic, ())])
     settings = settings.with_locations(tables)
-    open_lake = functools.cache(lambda: call.start_spark(settings, writing=not request.dry_run))
+    open_lake = functools.cache(lambda: call.start_spark(settings))
     sampler = source.create_sampler(request.topic, lambda: open_lake().spark)
     # Spark resolves a path against its default file system.
     has_file_system = has_launcher() or "spark.hadoop.fs.defaultFS" in settings.spark

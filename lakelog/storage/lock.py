@@ -14,19 +14,20 @@ import contextlib
 import errno
 import os
 import threading
-import time
 from collections.abc import Iterator
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, NamedTuple
 
 from lakelog.errors import NOTHING_WRITTEN, TABLE_LOCKED, Conflict, InvalidRequest
 from lakelog.model.names import TableRef
+from lakelog.model.text import Diagnosis
 from lakelog.model.waiting import wait_in_steps
 from lakelog.model.warning import warn
-from lakelog.storage import commit_cache
+from lakelog.storage import commit_cache, single_writer
 from lakelog.storage.location import is_connect_session, locate_schema, resolve_local_path
 from lakelog.storage.mounts import describe_host_only_locks
 
 if TYPE_CHECKING:
+    from filelock import BaseFileLock
     from pyspark.sql import SparkSession
 
 # Seconds to wait for the lock. A merge or a large append can hold it for minutes.
@@ -36,7 +37,14 @@ POLL_SECONDS = 0.02
 # Error codes from file systems that do not support locks.
 UNSUPPORTED_ERRNOS = (errno.ENOLCK, errno.ENOSYS, errno.EOPNOTSUPP, errno.ENOTSUP, errno.EINVAL)
 _registry_lock = threading.Lock()
-_locks: dict[str, _TableLock] = {}
+_locks: dict[str, _TableLocks] = {}
+
+
+class _TableLocks(NamedTuple):
+    """The reentrant locks of one table. Only the thread that holds the first takes the second."""
+
+    threads: threading.RLock
+    processes: BaseFileLock
 
 
 @contextlib.contextmanager
@@ -54,6 +62,7 @@ def table_lock(spark: SparkSession | None, table: TableRef, *, creating: bool = 
     Raises:
         Conflict: Another writer held the lock for `LOCK_TIMEOUT_SECONDS` seconds. Nothing was written.
         InvalidRequest: The lock file cannot be opened. Nothing was written.
+        NotReady: The file system has no locks, and no single writer is declared.
     """
     # A delta-rs writer reads and commits under this lock. Spark's writes are tracked by `lock_for_commit`.
     with (
@@ -70,12 +79,16 @@ def _hold_lock(spark: SparkSession | None, table: TableRef, creating: bool) -> I
         yield
         return
     with _registry_lock:
-        lock = _locks.setdefault(file, _TableLock(file))
-    lock.acquire()
+        if file not in _locks:
+            _locks[file] = _create_locks(file)
+        locks = _locks[file]
+    if not wait_in_steps(lambda seconds: locks.threads.acquire(timeout=seconds), LOCK_TIMEOUT_SECONDS):
+        raise _build_timeout_error(file)
     try:
-        yield
+        with _lock_file(locks.processes):
+            yield
     finally:
-        lock.release()
+        locks.threads.release()
 
 
 def _find_shared_lock(spark: SparkSession | None, table: TableRef) -> str | None:
@@ -86,8 +99,8 @@ def _find_shared_lock(spark: SparkSession | None, table: TableRef) -> str | None
 
 def is_locked(table: TableRef) -> bool:
     """Return, inside `table_lock`, whether other processes really are excluded."""
-    lock = _locks.get(get_lock_path(None, table) or "")
-    return lock is not None and lock.descriptor is not None
+    locks = _locks.get(get_lock_path(None, table) or "")
+    return locks is not None and locks.processes.is_locked
 
 
 def get_lock_path(spark: SparkSession | None, table: TableRef) -> str | None:
@@ -105,114 +118,53 @@ def get_lock_path(spark: SparkSession | None, table: TableRef) -> str | None:
     return os.path.join(root, "_lakelog", "locks", f"{topic}.{name}")
 
 
-class _TableLock:
-    """A reentrant thread lock whose owner also holds the file lock."""
-
-    def __init__(self, file: str) -> None:
-        self.file = file
-        self.turn = threading.RLock()
-        self.depth = 0
-        self.descriptor: int | None = None
-        self.is_mount_checked = False
-
-    def acquire(self) -> None:
-        self._warn_if_host_only()
-        deadline = time.monotonic() + LOCK_TIMEOUT_SECONDS
-        if not wait_in_steps(lambda seconds: self.turn.acquire(timeout=seconds), LOCK_TIMEOUT_SECONDS):
-            raise self._build_timeout_error()
+@contextlib.contextmanager
+def _lock_file(lock: BaseFileLock) -> Iterator[None]:
+    """Hold a file lock. On a file system without locks, go on without it only if a single writer is declared."""
+    with contextlib.ExitStack() as held:
         try:
-            if self.depth == 0:
-                self.descriptor = self._lock_file(deadline)
-            self.depth += 1
-        except BaseException:
-            self.turn.release()
-            raise
-
-    def release(self) -> None:
-        self.depth -= 1
-        if self.depth == 0 and self.descriptor is not None:
-            os.close(self.descriptor)
-            self.descriptor = None
-        self.turn.release()
-
-    def _lock_file(self, deadline: float) -> int | None:
-        """Lock the file and return its descriptor, or None if the file system does not support locks."""
-        try:
-            import fcntl
-        except ImportError:  # Windows
-            self._warn_of_no_lock("operating system")
-            return None
-        while True:
-            descriptor = self._open_file()
-            try:
-                fcntl.flock(descriptor, fcntl.LOCK_EX | fcntl.LOCK_NB)
-                # If the file was deleted after we opened it, other writers are locking a different one.
-                if os.path.samestat(os.fstat(descriptor), os.stat(self.file)):
-                    return descriptor
-            except FileNotFoundError:
-                pass
-            except BlockingIOError as error:
-                if time.monotonic() > deadline:
-                    os.close(descriptor)
-                    raise self._build_timeout_error() from error
-                time.sleep(POLL_SECONDS)
-            except OSError as error:
-                os.close(descriptor)
-                if error.errno == errno.EBADF:
-                    raise InvalidRequest(
-                        f"{self.file} cannot be locked, because NFS locks need write access.",
-                        effect=NOTHING_WRITTEN,
-                        fix="Give every writer of this lake write access to the files in that directory.",
-                    ) from error
-                if error.errno not in UNSUPPORTED_ERRNOS:
-                    raise self._build_access_error(error) from error
-                self._warn_of_no_lock("file system")
-                return None
-            os.close(descriptor)
-
-    def _warn_of_no_lock(self, system: str) -> None:
-        warn(
-            f"{os.path.dirname(self.file)}: this {system} does not support locks, so concurrent writers can lose"
-            " commits. Let only one process write at a time."
-        )
-
-    def _warn_if_host_only(self) -> None:
-        if not self.is_mount_checked and (mount := describe_host_only_locks(self.file)):
-            warn(
-                f"{os.path.dirname(self.file)} is {mount}, where locks may exclude only the processes of this host."
-                " Writers on two hosts can lose commits. Write from one host only."
-            )
-        self.is_mount_checked = True
-
-    def _open_file(self) -> int:
-        try:
-            os.makedirs(os.path.dirname(self.file), exist_ok=True)
-            try:
-                descriptor = os.open(self.file, os.O_RDWR | os.O_CREAT | os.O_CLOEXEC, 0o666)
-            except PermissionError:
-                # The file belongs to another user. Except on NFS, read access is enough to lock it.
-                return os.open(self.file, os.O_RDONLY | os.O_CLOEXEC)
-            # For NFS, let whoever may write in the directory write this empty file too. Only its owner can do that.
-            with contextlib.suppress(OSError):
-                mode = os.fstat(descriptor).st_mode
-                shared = os.stat(os.path.dirname(self.file)).st_mode & 0o066
-                if shared & ~mode:
-                    os.fchmod(descriptor, (mode | shared) & 0o777)
-            return descriptor
+            held.enter_context(lock.acquire(timeout=LOCK_TIMEOUT_SECONDS, poll_interval=POLL_SECONDS))
+        except TimeoutError as error:
+            raise _build_timeout_error(lock.lock_file) from error
         except OSError as error:
-            raise self._build_access_error(error) from error
+            if error.errno not in UNSUPPORTED_ERRNOS:
+                raise InvalidRequest(
+                    f"{lock.lock_file} cannot be locked: {error.strerror}.",
+                    effect=NOTHING_WRITTEN,
+                    fix="Give every writer of this lake write access to that directory and its files.",
+                ) from error
+            folder = os.path.dirname(lock.lock_file)
+            problem = f"{folder}: this file system does not support locks, so concurrent writers can lose commits."
+            single_writer.require_declared(Diagnosis(problem, single_writer.DECLARE))
+        yield
 
-    def _build_timeout_error(self) -> Conflict:
-        return Conflict(
-            f"Another writer has held {self.file} for {LOCK_TIMEOUT_SECONDS:.0f} seconds.",
-            effect=NOTHING_WRITTEN,
-            fix="Try again when it has finished; run `fuser` on that file to identify the process.",
-            name=TABLE_LOCKED,
+
+def _create_locks(file: str) -> _TableLocks:
+    """Create a table's locks, and warn if its mount may not share them between hosts."""
+    from filelock import FileLock
+
+    if not single_writer.is_declared() and (mount := describe_host_only_locks(file)):
+        warn(
+            f"{os.path.dirname(file)} is {mount}, where locks may exclude only the processes of this host."
+            " Writers on two hosts can lose commits. Write from one host only."
         )
 
-    def _build_access_error(self, error: OSError) -> InvalidRequest:
-        return InvalidRequest(
-            f"{self.file} cannot be locked: {error.strerror}.",
-            effect=NOTHING_WRITTEN,
-            fix="Give every writer of this lake write access to that directory.",
-        )
+    def share(descriptor: int) -> None:
+        # Locking needs write access, so give it to whoever may write in the directory. Only the owner can do that.
+        with contextlib.suppress(OSError):
+            mode = os.fstat(descriptor).st_mode
+            shared = os.stat(os.path.dirname(file)).st_mode & 0o066
+            if shared & ~mode:
+                os.fchmod(descriptor, (mode | shared) & 0o777)
+
+    processes = FileLock(file, thread_local=False, fallback_to_soft=False, preserve_lock_file=True, on_acquired=share)
+    return _TableLocks(threading.RLock(), processes)
+
+
+def _build_timeout_error(file: str) -> Conflict:
+    return Conflict(
+        f"Another writer has held {file} for {LOCK_TIMEOUT_SECONDS:.0f} seconds.",
+        effect=NOTHING_WRITTEN,
+        fix="Try again when it has finished; run `fuser` on that file to identify the process.",
+        name=TABLE_LOCKED,
+    )

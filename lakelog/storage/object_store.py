@@ -10,18 +10,21 @@ create-if-absent into a check and a plain put.
 
 from __future__ import annotations
 
+import contextlib
+import functools
 import os
 import re
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Iterator, Mapping
 from typing import TYPE_CHECKING
 
 from lakelog.model.names import TableRef, get_scheme
 from lakelog.model.text import Diagnosis
 from lakelog.model.warning import warn
+from lakelog.storage import single_writer
 from lakelog.storage.local_spark.log_store import LOG_STORE
 from lakelog.storage.local_spark.prerequisites import get_hadoop_version
 from lakelog.storage.location import is_connect_session, locate_schema
-from lakelog.storage.session import HADOOP_VERSION, get_conf
+from lakelog.storage.session import HADOOP_VERSION, get_conf, read_store_settings
 from lakelog.storage.store_settings import HADOOP, get_bucket
 from lakelog.storage.store_settings import S3_SCHEMES as S3_SCHEMES
 
@@ -38,15 +41,16 @@ UNSAFE_LOG_STORES = re.compile(
     r"\.(S3SingleDriver|GCS|HDFS|Azure|Local|Cloud|Delegating)LogStore$"
 )
 REMEDY = (
-    "Let only one process write at a time, or start Spark with lakelog's LogStore:"
+    "Start Spark with lakelog's LogStore:"
     f" spark.delta.logStore.{{scheme}}.impl={LOG_STORE}, with the jar that `lakelog doctor` names."
+    f" {single_writer.DECLARE}"
 )
 DYNAMODB_REMEDY = (
-    "Let only one process write at a time, or configure Delta's DynamoDB LogStore before Spark starts:"
+    "Configure Delta's DynamoDB LogStore before Spark starts:"
     " spark.delta.logStore.{scheme}.impl=io.delta.storage.S3DynamoDBLogStore, with the packages"
     " io.delta:delta-storage-s3-dynamodb and com.amazonaws:aws-java-sdk-dynamodb."
+    f" {single_writer.DECLARE}"
 )
-_warned: set[str] = set()
 
 
 def describe_concurrency_risk(
@@ -135,18 +139,33 @@ def explain_unconditional_spark(root: str, settings: Mapping[str, str]) -> str:
     return f"{CONDITIONAL_CREATE} is false" if is_off else ""
 
 
-def warn_if_single_writer(spark: SparkSession, table: TableRef) -> None:
-    """Warn once per bucket if concurrent writers could lose commits. Runs no Spark job.
+@contextlib.contextmanager
+def guard_commit(spark: SparkSession, table: TableRef) -> Iterator[None]:
+    """Stop before a commit that could overwrite another writer's, unless a single writer is declared.
 
-    Call this before and after a commit: lakelog's LogStore finds out with its first commit what a store supports.
+    lakelog's LogStore learns only from its first commit that a store ignores or rejects conditions. That commit warns,
+    and the next one stops. Runs no Spark job.
+
+    Raises:
+        NotReady: Concurrent writers could lose commits.
     """
     path = table.path or locate_schema(spark, table)
-    bucket = "/".join(path.split("/")[:3])
-    if get_scheme(path) not in S3_SCHEMES or bucket in _warned:
+    if get_scheme(path) not in S3_SCHEMES or single_writer.is_declared():
+        yield
         return
-    risk = describe_concurrency_risk(path, lambda name: get_startup_conf(spark, name))
+    if risk := _find_risk(spark, path):
+        single_writer.require_declared(risk)
+    yield
     if problem := get_conf(spark, REPORT_PREFIX + get_bucket(path)):
-        risk = describe_unconditional_commits(path, problem)
-    if risk:
-        _warned.add(bucket)
-        warn(f"{bucket}: {risk}")
+        warn(str(describe_unconditional_commits(path, problem)))
+
+
+def _find_risk(spark: SparkSession, path: str) -> Diagnosis | None:
+    """Describe why this session could lose commits at an S3 location, as far as that is known yet."""
+    if problem := get_conf(spark, REPORT_PREFIX + get_bucket(path)):
+        return describe_unconditional_commits(path, problem)
+    get_setting = functools.partial(get_startup_conf, spark)
+    if not is_connect_session(spark) and get_log_store(path, get_setting) == LOG_STORE:
+        problem = explain_unconditional_spark(path, read_store_settings(spark, LOG_STORE_PREFIXES))
+        return describe_unconditional_commits(path, problem) if problem else None
+    return describe_concurrency_risk(path, get_setting)

@@ -12,7 +12,7 @@ from lakelog.model.names import TableRef
 from lakelog.model.warning import log_warning
 from lakelog.storage import commit_cache, session_conf
 from lakelog.storage.lock import table_lock
-from lakelog.storage.object_store import warn_if_single_writer
+from lakelog.storage.object_store import guard_commit
 from lakelog.storage.operation_conf import (
     ADAPTIVE,
     BATCH_ROWS,
@@ -38,16 +38,19 @@ FEW_SHUFFLE_PARTITIONS = 16
 def lock_for_commit(spark: SparkSession, table: TableRef, *, creating: bool = False) -> Iterator[None]:
     """Lock a table and apply the settings of `use_writer_conf`. Every lakelog commit runs inside this context.
 
-    Commits are serialized per table and per session. Warns once if the storage does not support concurrent
-    writers.
+    Commits are serialized per table and per session.
 
     Raises:
         Conflict: Waiting for the table lock timed out.
+        NotReady: The storage cannot exclude other writers, and no single writer is declared.
     """
-    warn_if_single_writer(spark, table)
-    with table_lock(spark, table, creating=creating), commit_cache.track_write(table), use_writer_conf(spark):
+    with (
+        guard_commit(spark, table),
+        table_lock(spark, table, creating=creating),
+        commit_cache.track_write(table),
+        use_writer_conf(spark),
+    ):
         yield
-    warn_if_single_writer(spark, table)
 
 
 @contextlib.contextmanager

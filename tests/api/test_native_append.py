@@ -176,11 +176,12 @@ def test_inputs_and_topics_that_need_spark(orders, tmp_path):
     assert_rejected(orders, order(), "quality suite")
 
 
-@pytest.mark.filterwarnings("ignore:.*does not support locks")
 def test_storage_without_mutual_exclusion(orders, monkeypatch):
     monkeypatch.setattr(os, "link", fail_with(errno.ENOTSUP))
     assert_rejected(orders, order(), "no hard links", "NOT_READY")
     monkeypatch.setattr("fcntl.flock", fail_with(errno.ENOLCK))
+    assert_rejected(orders, order(), "does not support locks", "NOT_READY")
+    monkeypatch.setenv("LAKELOG_SINGLE_WRITER", "true")
     assert_rejected(orders, order(), "without locks")
     monkeypatch.setattr(opening, "_open_with_retry", lambda *arguments: pytest.fail("opened the table"))
     orders.bronze = TableRef.of("s3a://bucket/lake", "orders", "bronze")

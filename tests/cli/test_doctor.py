@@ -108,7 +108,7 @@ def test_s3_warns_about_two_writers_only_with_an_unsafe_log_store(root: str) -> 
 
     unsafe = check_with("S3SingleDriverLogStore")
 
-    assert (unsafe.name, unsafe.state, "one process" in unsafe.todo) == ("two writers", "warn", True)
+    assert (unsafe.name, unsafe.state, "one process" in unsafe.todo) == ("two writers", "fail", True)
     assert (check_with(None).state, check_with("S3DynamoDBLogStore").state) == ("ok", "ok")
 
 

@@ -144,7 +144,7 @@ def test_spark_repeats_a_put_that_met_another_in_progress(site: Site, orders: To
     ("bucket", "problem"),
     [("ignoring", "ignores the condition"), ("rejecting", "rejects conditional"), ("old-hadoop", "since 3.4.2")],
 )
-def test_commits_without_a_condition_warn(site: Site, orders: Topic, bucket: str, problem: str) -> None:
+def test_commits_without_a_condition_stop(site: Site, orders: Topic, bucket: str, problem: str) -> None:
     def imitate(request: Request) -> Response:
         if request.is_conditional and bucket == "rejecting":
             return build_error(501, "NotImplemented")
@@ -154,11 +154,11 @@ def test_commits_without_a_condition_warn(site: Site, orders: Topic, bucket: str
 
     site.store.client().create_bucket(Bucket=bucket)
     site.proxy.handle = imitate
-    created = site.driver(f"topic create orders --root s3a://{bucket}/lake")
+    site.driver.send(f"topic create orders --root s3a://{bucket}/lake")
+    stopped = site.driver.receive()
 
-    (warning,) = [line for line in created.err.splitlines() if "does not support concurrent writers" in line]
-    assert problem in warning and "S3DynamoDBLogStore" in warning
-    assert Lake(f"s3a://{bucket}/lake").topics() == ["orders"]
+    assert stopped.code == 2
+    assert all(words in stopped.err for words in (problem, "S3DynamoDBLogStore", "LAKELOG_SINGLE_WRITER=true"))
 
 
 def test_listed_file_counts_as_unchanged(site: Site, orders: Topic) -> None:

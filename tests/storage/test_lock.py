@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import errno
+import fcntl
 import os
 import subprocess
 import sys
@@ -12,7 +14,7 @@ from typing import TYPE_CHECKING
 
 import pytest
 
-from lakelog.errors import Conflict, InvalidRequest
+from lakelog.errors import Conflict, InvalidRequest, NotReady
 from lakelog.model.names import TableRef
 from lakelog.storage import lock, tables
 from lakelog.storage.lock import get_lock_path, is_locked, table_lock
@@ -25,9 +27,10 @@ if TYPE_CHECKING:
     from lakelog import Lake
 
 ROOT = Path(__file__).parent.parent.parent
+# A plain flock, as every release takes it.
 HOLDER = (
-    "import sys; from lakelog.storage.lock import _TableLock; _TableLock(sys.argv[1]).acquire(); print('held',"
-    " flush=True); sys.stdin.read()"
+    "import fcntl, os, sys; os.makedirs(os.path.dirname(sys.argv[1]), exist_ok=True); file = open(sys.argv[1], 'a');"
+    " fcntl.flock(file, fcntl.LOCK_EX); print('held', flush=True); sys.stdin.read()"
 )
 
 
@@ -126,7 +129,9 @@ def test_deleted_lock_file_is_recreated(spark: SparkSession, tmp_path: Path) -> 
 
     def wait() -> None:
         with table_lock(spark, table):
-            taken.append(os.path.samestat(os.stat(file), os.fstat(lock._locks[str(file)].descriptor or 0)))
+            with file.open() as other, pytest.raises(BlockingIOError):
+                fcntl.flock(other, fcntl.LOCK_EX | fcntl.LOCK_NB)
+            taken.append(True)
 
     thread = threading.Thread(target=wait)
     thread.start()
@@ -175,3 +180,16 @@ def test_client_of_a_remote_server_takes_the_lock_of_native_writers(tmp_path: Pa
         assert is_locked(table)
     with table_lock(remote, table):
         assert is_locked(table)
+
+
+def test_file_system_without_locks_needs_a_declared_single_writer(tmp_path, monkeypatch):
+    def refuse(descriptor, operation):
+        raise OSError(errno.ENOLCK, "No locks available")
+
+    monkeypatch.setattr(fcntl, "flock", refuse)
+    table = TableRef.of(str(tmp_path), "orders", "bronze")
+    with pytest.raises(NotReady, match="not support locks.*LAKELOG_SINGLE_WRITER=true"), table_lock(None, table):
+        pytest.fail("wrote without a lock")
+    monkeypatch.setenv("LAKELOG_SINGLE_WRITER", "true")
+    with table_lock(None, table):
+        assert not is_locked(table)

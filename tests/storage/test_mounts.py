@@ -63,5 +63,5 @@ def test_nfs_lock_without_write_access_names_the_fix(tmp_path, monkeypatch):
 
     monkeypatch.setattr(fcntl, "flock", refuse)
     table = TableRef(path=f"{tmp_path}/orders/bronze")
-    with pytest.raises(InvalidRequest, match="NFS locks need write access"), table_lock(None, table):
+    with pytest.raises(InvalidRequest, match="write access to that directory and its files"), table_lock(None, table):
         pass

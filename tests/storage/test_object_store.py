@@ -2,18 +2,18 @@
 
 from __future__ import annotations
 
-import warnings
 from typing import TYPE_CHECKING
 
 import pytest
 
+from lakelog.errors import NotReady
 from lakelog.model.names import TableRef
 from lakelog.storage import object_store
-from lakelog.storage.object_store import describe_concurrency_risk, warn_if_single_writer
+from lakelog.storage.object_store import describe_concurrency_risk, guard_commit
 from lakelog.storage.statement import override_conf
 
 if TYPE_CHECKING:
-    from pyspark.sql import SparkSession
+    pass
 
 STORE = "spark.delta.logStore.s3a.impl"
 
@@ -38,22 +38,22 @@ def test_log_store_support_for_concurrent_writers(store: str, says: str) -> None
 
 
 @pytest.mark.long
-def test_unsafe_s3_bucket_warns_once(spark: SparkSession, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(object_store, "_warned", set())
-    warned = []
-    for bucket in ("one", "one", "two"):
-        with warnings.catch_warnings(record=True) as caught:
-            warnings.simplefilter("always")
-            for table in ("bronze", "silver"):
-                warn_if_single_writer(spark, TableRef.of(f"s3a://{bucket}/lake", "orders", table))
-        warned += [str(warning.message).partition(" with")[0] for warning in caught]
-    assert warned == ["s3a://one: s3a://", "s3a://two: s3a://"]
+def test_unsafe_s3_bucket_needs_a_declared_single_writer(spark, monkeypatch):
+    table = TableRef.of("s3a://one/lake", "orders", "bronze")
+    with pytest.raises(NotReady, match="default LogStore.*LAKELOG_SINGLE_WRITER=true"), guard_commit(spark, table):
+        pytest.fail("wrote without a condition")
+    monkeypatch.setenv("LAKELOG_SINGLE_WRITER", "true")
+    with guard_commit(spark, table):
+        pass
 
 
 @pytest.mark.long
 @pytest.mark.classic("Spark Connect does not show the settings at startup")
-def test_catalog_on_s3_warns_despite_a_late_log_store(spark, monkeypatch):
-    monkeypatch.setattr(object_store, "_warned", set())
+def test_catalog_on_s3_stops_despite_a_late_log_store(spark, monkeypatch):
     monkeypatch.setattr(object_store, "locate_schema", lambda spark, table: "s3a://bucket/sales.db")
-    with override_conf(spark, {STORE: "io.delta.storage.S3DynamoDBLogStore"}), pytest.warns(match="default LogStore"):
-        warn_if_single_writer(spark, TableRef.of("glue.sales", "orders", "bronze"))
+    with (
+        override_conf(spark, {STORE: "io.delta.storage.S3DynamoDBLogStore"}),
+        pytest.raises(NotReady, match="default LogStore"),
+        guard_commit(spark, TableRef.of("glue.sales", "orders", "bronze")),
+    ):
+        pytest.fail("wrote without a condition")

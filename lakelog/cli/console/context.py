@@ -26,7 +26,6 @@ from lakelog.project.invocation import address_advice
 from lakelog.project.source_options import parse_inputs
 from lakelog.run.interrupt import Signals
 from lakelog.storage.errors import translate_error
-from lakelog.storage.object_store import describe_concurrency_risk, get_startup_conf
 
 if TYPE_CHECKING:
     from lakelog.api.base_lake import BaseLake
@@ -128,17 +127,13 @@ class CommandContext:
         settings = self.settings().with_sources(sources).with_locations(files)
         settings = replace(settings, brief=brief and self.signals.ends_session)
         root.validate_lake(settings, topics, creating=creating, writing=writing)
-        return self.start_spark(settings, writing=creating or writing)
+        return self.start_spark(settings)
 
-    def start_spark(self, settings: Settings, *, writing: bool) -> BaseLake:
-        """Open the lake on a Spark session, and warn a writer if concurrent writers could lose its commits."""
+    def start_spark(self, settings: Settings) -> BaseLake:
+        """Open the lake on a Spark session."""
         with output.show_spinner("starting Spark"):
             lake = settings.open_lake()
         self.signals.register_session(lake.spark)
-        if writing:
-            warning = describe_concurrency_risk(lake.root, lambda name: get_startup_conf(lake.spark, name))
-            if warning:
-                output.print_message(f"Warning: {warning}")
         return lake
 
     def open_for_reading(self, topics: Sequence[str] = (), engine: str = "auto") -> BaseLake:

@@ -51,7 +51,7 @@ class TerminalCaller(Caller):
 
     def open_lake(self, settings: Settings) -> BaseLake:
         """Start Spark behind a spinner."""
-        return self.call.start_spark(settings, writing=True)
+        return self.call.start_spark(settings)
 
     def convert_error(self, error: BaseException) -> LakelogError:
         """Convert whatever ended a run, and show its traceback with ``--debug``."""

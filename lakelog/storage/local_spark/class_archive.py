@@ -177,23 +177,12 @@ def exclude_bundled_jars(jars: Sequence[Path]) -> list[Path]:
 @contextlib.contextmanager
 def _try_lock(file: Path) -> Iterator[bool]:
     """Try to lock a file and yield whether that succeeded. The OS releases the lock if the process dies."""
-    try:
-        import fcntl
-    except ImportError:  # Windows
-        yield False
-        return
-    try:
-        file.parent.mkdir(parents=True, exist_ok=True)
-        descriptor = os.open(file, os.O_RDWR | os.O_CREAT | os.O_CLOEXEC, 0o666)
-    except OSError:
-        yield False
-        return
-    try:
-        fcntl.flock(descriptor, fcntl.LOCK_EX | fcntl.LOCK_NB)
-        acquired = True
-    except OSError:
-        acquired = False
-    try:
-        yield acquired
-    finally:
-        os.close(descriptor)
+    from filelock import FileLock
+
+    with contextlib.ExitStack() as held:
+        try:
+            held.enter_context(FileLock(file, blocking=False, fallback_to_soft=False, preserve_lock_file=True))
+        except OSError:
+            yield False
+        else:
+            yield True
