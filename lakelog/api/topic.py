@@ -148,7 +148,7 @@ class Topic(Discoverable):
             reading, explain, what_if
         Snapshot and restore: snapshot, snapshots, latest_snapshot, describe_snapshot, delete_snapshot,
             expire_snapshots, restore, export
-        Undo a load: versions, loads, revert, pause, resume
+        Undo a load: versions, loads, revert, pause, resume, accepted
         Configure: describe, configure, refresh, columns, key, value, types, uuid, spark
         Monitor and validate: status, check, verdicts, write_page, init_suites, verify, repair
         Handle quarantined records: quarantined, requeue, drop
@@ -243,6 +243,11 @@ class Topic(Discoverable):
         """The topic's tables, types and configuration, as the internal packages take them."""
         return self._context.log
 
+    @property
+    def accepted(self) -> list[str]:
+        """The ids of the hazards that `resume` has accepted, oldest first."""
+        return self._context.accepted
+
     # ---- configuration and status ----
 
     def refresh(self) -> None:
@@ -288,9 +293,15 @@ class Topic(Discoverable):
         return pausing.pause_topic(self._context, reason)
 
     @_spark_operation
-    def resume(self) -> Pause:
-        """End the pause, so that the next run loads what the sources have. Does nothing if there is no pause."""
-        return pausing.resume_topic(self._context)
+    def resume(self, *, accept: str | Sequence[str] | None = None) -> Pause:
+        """End the pause, so that the next run loads what the sources have. Does nothing if there is no pause.
+
+        Args:
+            accept: Instead, let the input at which a run or an append has stopped load as it is. Give the ids from the
+                error's message or its ``details["accept"]``. Each covers one hazard of one input, and is stored in
+                the lake.
+        """
+        return pausing.resume_topic(self._context, accept)
 
     @_spark_operation
     def configure(self, settings: Mapping[str, Any] | None = None, *, value: str | None = None) -> TopicDescription:

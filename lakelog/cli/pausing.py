@@ -10,10 +10,11 @@ import typer
 from lakelog.cli.console import output
 from lakelog.cli.console.context import CommandContext, register_command
 from lakelog.cli.console.topic_list import All, Topics, run_on_topics
-from lakelog.job.commands.flags import PauseFlags
+from lakelog.job.commands.flags import PauseFlags, ResumeFlags
 
 if TYPE_CHECKING:
     from lakelog.api.base_lake import BaseLake
+    from lakelog.api.topic import Topic
     from lakelog.model.results import Pause
 
 commands = typer.Typer()
@@ -32,11 +33,18 @@ def pause(call: CommandContext, topic: Topics = None, all: All = False, *, flags
 
 
 @register_command(commands, example="lakelog resume orders")
-def resume(call: CommandContext, topic: Topics = None, all: All = False) -> None:
-    """Let runs load a paused topic again."""
-    run_on_topics(
-        call, topic, all, lambda target: target.resume(), _print_pause, activity="resuming", json_key="resumed"
-    )
+def resume(call: CommandContext, topic: Topics = None, all: All = False, *, flags: ResumeFlags) -> None:
+    """Let runs load a paused or stopped topic again.
+
+    With --accept, the input at which a run or an append has stopped loads as it is. The decision is stored in the lake,
+    and covers only that hazard of that input. It does not end a pause.
+    """
+    flags.check_accept(has_one_topic=len(topic or ()) == 1)
+
+    def resume_topic(target: Topic) -> Pause:
+        return target.resume(accept=flags.accept)
+
+    run_on_topics(call, topic, all, resume_topic, _print_pause, activity="resuming", json_key="resumed")
 
 
 def _print_pause(result: Pause) -> None:

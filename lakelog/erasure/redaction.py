@@ -45,7 +45,7 @@ METRIC_CHECK = "expect_figure_to_be_between"
 # The warnings that an erasure itself causes. Any other may quote a record.
 KEPT_WARNINGS = (OLD_RECORDS, MAY_BE_NEW, BROUGHT_BACK, DELETED_AGAIN, LEFT_OUT)
 # Error fields that describe individual records.
-RECORD_FIELDS = ("problems", "key")
+RECORD_FIELDS = ("problems", "key", "hazards", "examples")
 
 
 @dataclass(frozen=True)

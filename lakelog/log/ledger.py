@@ -18,9 +18,17 @@ from dataclasses import dataclass, field, replace
 from typing import Any, NamedTuple
 
 from lakelog.ingest.identity import InputIdentity
-from lakelog.log.source_positions import SourcePosition, find_superseded, parse_position
+from lakelog.log.source_positions import (
+    DatabaseRead,
+    KafkaOffsets,
+    SourcePosition,
+    TableVersion,
+    find_superseded,
+    parse_position,
+)
 from lakelog.log.stored_rows import LEDGER_ROW_TYPE, LedgerRow, build_entry_key, select_entries
 from lakelog.log.tokens import TOKEN_PARTITION, TOKEN_SEGMENTS, Token, encode_result, match_digests, read_token_rows
+from lakelog.model.acceptance import Binding
 from lakelog.model.hazards import Hazard
 from lakelog.model.names import format_sql_list
 from lakelog.model.topic_log import TopicLog
@@ -131,6 +139,11 @@ class LedgerEntry:
         return build_entry_key(self.name, self.revision)
 
 
+def bind_files(entries: Iterable[LedgerEntry]) -> Binding:
+    """Tie an accepted hazard to the names and the content of a source's files."""
+    return Binding("\n".join(f"{entry.name}\t{entry.content}" for entry in entries))
+
+
 def _skip_change_check() -> None:
     """Do nothing. This is the default for inputs that cannot be checked for changes."""
 
@@ -165,6 +178,20 @@ class SourceToken(Token):
             "\n".join([source, *(f"{entry.key}\t{entry.size}\t{entry.content}" for entry in entries)]).encode()
         )
         return cls(f"source-{digest.hexdigest()}", source, tuple(entries), unchanged)
+
+    @property
+    def binding(self) -> Binding:
+        """The input that the user accepts together with a hazard of this load."""
+        first = self.entries[0] if self.entries else None
+        position = None if first is None else first.position
+        if first is None or position is None:
+            return bind_files(self.entries)
+        start = f"{self.source}\n{first.name}"
+        if isinstance(position, TableVersion):
+            return Binding(f"{first.content}\n{start}\n{position.version}")
+        if isinstance(position, KafkaOffsets):
+            return Binding(start, ",".join(f"{index}={end}" for index, end in sorted(position.ends.items())))
+        return Binding(start, covers_findings=isinstance(position, DatabaseRead))
 
     @property
     def paths(self) -> tuple[str, ...]:

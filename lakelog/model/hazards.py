@@ -1,4 +1,9 @@
-"""Hazards: valid input that probably damages data. Each has a name, by which a topic can allow it alone."""
+"""Hazards: valid input that would probably give wrong rows, and the one policy that stops it before the write.
+
+A finding about input is either a hazard or a notice. If the published rows are right in any case, it is a notice: a
+sentence in the result's ``warnings``. Otherwise it is a `Hazard`, and goes through `apply_policy`. The user ends a stop
+by accepting the load once (see `acceptance`), or by declaring the intent for good.
+"""
 
 from __future__ import annotations
 
@@ -7,8 +12,9 @@ from collections.abc import Mapping, Sequence
 from typing import Any, Protocol
 
 from lakelog.errors import NOTHING_WRITTEN, InvalidRequest
+from lakelog.model.acceptance import Binding, get_load
 from lakelog.model.config import TopicConfig
-from lakelog.model.hints import configure_hint
+from lakelog.model.hints import command_hint, configure_hint
 from lakelog.model.input_settings import (
     ALLOWABLE_HAZARDS,
     ALLOWED_HAZARDS,
@@ -19,6 +25,8 @@ from lakelog.model.input_settings import (
 
 # These only warn under ``fail_except_missing``. JSON writers omit nulls, and Kafka's retention removes keys.
 ROUTINELY_MISSING = (MISSING_COLUMNS, MISSING_KEYS)
+# A message shows this many example rows of a hazard.
+MAX_EXAMPLES = 3
 
 
 class Configured(Protocol):
@@ -32,13 +40,21 @@ class Configured(Protocol):
     def config(self) -> TopicConfig:
         """The topic's settings."""
 
+    @property
+    def accepted(self) -> Sequence[str]:
+        """The ids of the hazards that the user has accepted."""
+
 
 class Hazard(str):
     """The description of a hazard, with what an error needs.
 
     Attributes:
         kind: Its name in ``input.hazards.allowed``.
-        fix: How to get past it. By default, the error advises to correct the input or to allow this kind.
+        fix: How to declare the intent for good. By default, the error advises to correct the input or to allow this
+            kind. The error adds the command that accepts the load once.
+        examples: Some affected rows or keys, as the topic would store them. Raw input could reveal a hashed value.
+        binding: The input that accepting this hazard applies to. By default, that is the input of the current append.
+        always_stops: It also stops a topic whose policy is ``warn`` or ``ignore``, unless its kind is allowed.
         columns: The columns that the input lacks.
         file: The file that the text names, if any.
         exclude: The value that the text proposes for the source's ``exclude``, if any.
@@ -46,6 +62,9 @@ class Hazard(str):
 
     kind: str
     fix: str
+    examples: Sequence[str]
+    binding: Binding | None
+    always_stops: bool
     columns: Sequence[str]
     file: str
     exclude: Sequence[str]
@@ -56,6 +75,9 @@ class Hazard(str):
         *,
         kind: str,
         fix: str = "",
+        examples: Sequence[str] = (),
+        binding: Binding | None = None,
+        always_stops: bool = False,
         columns: Sequence[str] = (),
         file: str = "",
         exclude: Sequence[str] = (),
@@ -66,6 +88,9 @@ class Hazard(str):
         hazard = super().__new__(cls, text)
         hazard.kind = kind
         hazard.fix = fix
+        hazard.examples = examples[:MAX_EXAMPLES]
+        hazard.binding = binding
+        hazard.always_stops = always_stops
         hazard.columns = columns
         hazard.file = file
         hazard.exclude = exclude
@@ -74,6 +99,17 @@ class Hazard(str):
     def __getnewargs_ex__(self) -> tuple[tuple[str], dict[str, str]]:
         """Give `copy` and `pickle` the required arguments."""
         return (str(self),), {"kind": self.kind}
+
+    def build_id(self) -> str:
+        """Return the id by which the user accepts this hazard once."""
+        binding = self.binding or get_load().identify()
+        # The text comes last, because it spells its commands differently in Python and on the command line.
+        findings = "\n".join([*self.columns, *self.examples]) or str(self)
+        return binding.build_id(self.kind, findings)
+
+    def describe(self) -> str:
+        """Return the text with its examples."""
+        return f"{self} For example: {'; '.join(self.examples)}." if self.examples else str(self)
 
 
 class Caution(Hazard):
@@ -97,26 +133,56 @@ def allow_hint(topic: Configured, *kinds: str) -> str:
     return configure_hint(topic.name, ALLOWED_HAZARDS, ",".join([*topic.config.names(ALLOWED_HAZARDS), *kinds]))
 
 
+def accept_hint(topic: str, ids: Sequence[str]) -> str:
+    """Return the call or command that accepts hazards once."""
+    return command_hint(f"lake.topic({topic!r}).resume(accept={list(ids)!r})", "resume", topic, accept=list(ids))
+
+
+def is_accepted(topic: Configured, hazard: Hazard) -> bool:
+    """Return whether the user has accepted a hazard of this input."""
+    # An id can cost a read of the input.
+    has_kind = any(text.startswith(f"{hazard.kind}:") for text in topic.accepted)
+    return has_kind and hazard.build_id() in topic.accepted
+
+
 def apply_policy(topic: Configured, hazards: Mapping[Hazard, int]) -> dict[str, int]:
-    """Return the hazards to report as warnings, or raise `InvalidRequest` if the topic rejects them."""
-    policy = topic.config.text(HAZARD_POLICY)
-    reported = [hazard for hazard in hazards if is_reported(topic.config, hazard.kind)]
-    rejected = [hazard for hazard in reported if policy == "fail" or hazard.kind not in ROUTINELY_MISSING]
-    rejected = [hazard for hazard in rejected if not isinstance(hazard, Caution)]
-    if rejected and policy.startswith("fail"):
-        raise _build_error(topic, rejected)
-    return {str(hazard): hazards[hazard] for hazard in reported}
+    """Stop at the hazards of a load, each given with its number of records, or 0. Call this before the write.
+
+    Returns:
+        The notices for those that pass, because the user has accepted them or has set a milder policy.
+
+    Raises:
+        InvalidRequest: A hazard stops the load. ``details["accept"]`` lists the ids that let it pass.
+    """
+    stopping = [hazard for hazard in hazards if _stops(topic.config, hazard) and not is_accepted(topic, hazard)]
+    if stopping:
+        raise _build_error(topic, stopping)
+    return {hazard.describe(): count for hazard, count in hazards.items() if is_reported(topic.config, hazard.kind)}
+
+
+def _stops(config: TopicConfig, hazard: Hazard) -> bool:
+    if hazard.kind in config.names(ALLOWED_HAZARDS) or not get_load().may_stop or isinstance(hazard, Caution):
+        return False
+    policy = config.text(HAZARD_POLICY)
+    if policy == "fail_except_missing" and hazard.kind not in ROUTINELY_MISSING:
+        return True
+    return hazard.always_stops or policy == "fail"
 
 
 def _build_error(topic: Configured, hazards: Sequence[Hazard]) -> InvalidRequest:
     fixes = list(dict.fromkeys(hazard.fix for hazard in hazards if hazard.fix))
     if kinds := dict.fromkeys(hazard.kind for hazard in hazards if not hazard.fix):
         fixes.append(f"Correct the input, or allow it with {allow_hint(topic, *kinds)}.")
-    details: dict[str, Any] = {"hazards": list(map(str, hazards))}
+    ids = list(dict.fromkeys(hazard.build_id() for hazard in hazards))
+    fixes.append(f"To accept only this load as it is, run {accept_hint(topic.name, ids)} and load it again.")
+    details: dict[str, Any] = {"hazards": list(map(str, hazards)), "accept": ids}
+    if examples := [example for hazard in hazards for example in hazard.examples]:
+        details["examples"] = examples
     if columns := [name for hazard in hazards for name in hazard.columns]:
         details["columns"] = columns
     if files := [hazard.file for hazard in hazards if hazard.file]:
         details["file"] = files[0]
     if exclude := [pattern for hazard in hazards for pattern in hazard.exclude]:
         details["exclude"] = exclude
-    return InvalidRequest(" ".join(hazards), effect=NOTHING_WRITTEN, fix=" ".join(fixes), **details)
+    problem = " ".join(hazard.describe() for hazard in hazards)
+    return InvalidRequest(problem, effect=NOTHING_WRITTEN, fix=" ".join(fixes), **details)

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Mapping
+from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field, replace
 from typing import TYPE_CHECKING
 
@@ -22,6 +22,7 @@ class TopicLog:
 
     Internal functions take it as ``log``, often with ``now``, the time of the operation in epoch milliseconds.
     ``target`` says which of the topic's published tables the functions in `lakelog.publishing` work on.
+    ``accepted`` has the ids of the hazards that the user has accepted.
     """
 
     name: str
@@ -36,6 +37,7 @@ class TopicLog:
     rule: OrderingRule
     comments: Mapping[str, str] = field(default_factory=dict, compare=False)
     target: Target = CURRENT
+    accepted: Sequence[str] = field(default=(), compare=False)
 
     def aim_at(self, target: Target) -> TopicLog:
         """Return the same topic with another target."""

@@ -153,6 +153,8 @@ PARTITIONS = _declare(
 COMMENTS = _declare("comments", _parse_object, replace=DERIVE, copy=DERIVE, export=KEEP, rebuild=DERIVE, repair=DROP)
 #: The ``reason`` of a pause, and its start in ``since_ms``. A repair pauses for a reason of its own.
 PAUSED = _declare("paused", _parse_object, replace=KEEP, copy=DROP, export=DROP, rebuild=KEEP, repair=DERIVE)
+#: The ids of the hazards that ``resume --accept`` has accepted, oldest first.
+ACCEPTED = _declare("accepted", _parse_words, replace=KEEP, copy=KEEP, export=KEEP, rebuild=KEEP, repair=KEEP)
 #: The retention that maintenance chose for the log and the published table. Any other on those tables is the user's.
 CHOSEN_RETENTION = _declare("chosen.retention", str, replace=KEEP, copy=KEEP, export=DROP, rebuild=KEEP, repair=KEEP)
 

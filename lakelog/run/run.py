@@ -298,9 +298,10 @@ def _run_steps(engines: Engines, request: RunRequest, state: _RunState, signals:
             if first_error is not None:
                 log_warning("%s: the step %s failed too: %s", request.name, step, error)
             first_error = first_error or error
-            is_bad_file = step == "append" and isinstance(error, LakelogError) and "file" in error.details
-            # The good files before a bad one are merged and published first.
-            if not (is_bad_file and _has_pending_changes(work, state)):
+            details = error.details if step == "append" and isinstance(error, LakelogError) else {}
+            is_bad_input = "file" in details or "hazards" in details
+            # The input before a bad file or a hazard is merged and published first.
+            if not (is_bad_input and _has_pending_changes(work, state)):
                 allowed = STEPS_AFTER_FAILURE.get(step, ())
         if state.pause is not None:
             break

@@ -18,6 +18,7 @@ from lakelog.model.records import Types
 from lakelog.model.results import Pause
 from lakelog.model.retry import MAX_ATTEMPTS
 from lakelog.model.topic_log import TopicLog
+from lakelog.model.topic_properties import ACCEPTED
 from lakelog.storage import commit_cache, own_session, reader, scratch, table_properties
 from lakelog.storage.session_state import get_user_session
 from lakelog.storage.table_properties import COMMENTS, IDENTITY, PARTITIONS, PREFIX, TYPES
@@ -96,6 +97,11 @@ class TopicContext:
         return parse_pause(self.name, self.properties)
 
     @property
+    def accepted(self) -> list[str]:
+        """The ids of the hazards that the user has accepted, as of the last `refresh`."""
+        return ACCEPTED.read(self.properties)
+
+    @property
     def log(self) -> TopicLog:
         """The topic's tables, types and configuration, as the internal packages take them."""
         return TopicLog(
@@ -110,6 +116,7 @@ class TopicContext:
             self.config,
             self.rule,
             self.comments,
+            accepted=self.accepted,
         )
 
     def refresh(self) -> None:

@@ -1,18 +1,19 @@
-"""Pause and resume a topic's runs. Neither reads the log's rows, so both work on a damaged topic."""
+"""Pause and resume a topic's runs, and accept a hazard. None reads the log's rows, so all work on a damaged topic."""
 
 from __future__ import annotations
 
 import contextlib
-from collections.abc import Iterator
+from collections.abc import Iterator, Sequence
 from dataclasses import replace
 
 from lakelog.api.binding.context import TopicContext
 from lakelog.errors import NOTHING_WRITTEN, Invalid, InvalidRequest, LakelogError, NotFound, Refused, extend_message
 from lakelog.metadata.pause import format_pause
+from lakelog.model.acceptance import add_ids, parse_ids
 from lakelog.model.hints import name_option
 from lakelog.model.results import Pause
 from lakelog.model.retry import retry_on_conflict
-from lakelog.model.topic_properties import PAUSED
+from lakelog.model.topic_properties import ACCEPTED, PAUSED
 from lakelog.model.warning import log_warning
 from lakelog.storage import table_properties
 from lakelog.storage.statement import small_statement
@@ -38,14 +39,31 @@ def pause_topic(context: TopicContext, reason: str) -> Pause:
     return replace(context.pause or Pause(context.name, paused=False), repeated=earlier is not None)
 
 
-def resume_topic(context: TopicContext) -> Pause:
-    """End a topic's pause, if it has one."""
+def resume_topic(context: TopicContext, accept: str | Sequence[str] | None = None) -> Pause:
+    """End a topic's pause, if it has one. With ``accept``, end a stop at these hazards instead."""
+    if accept:
+        return _accept_hazards(context, parse_ids(accept))
     context.refresh()
     pause = context.pause
     if pause is None:
         return Pause(context.name, paused=False, repeated=True)
     _store(context, None)
     return replace(pause, paused=False)
+
+
+def _accept_hazards(context: TopicContext, ids: Sequence[str]) -> Pause:
+    """Store the ids of hazards. A pause stays, because whoever set it may not know of the stop."""
+
+    def store() -> None:
+        context.refresh()
+        table_properties.require_writable(context.name, context.properties)
+        stored = " ".join(add_ids(context.accepted, ids))
+        table_properties.change(context.spark, context.bronze, {ACCEPTED: stored})
+
+    with small_statement(context.spark):
+        retry_on_conflict(context.name, store)
+    context.refresh()
+    return replace(context.pause or Pause(context.name, paused=False), accepted=list(ids))
 
 
 @contextlib.contextmanager

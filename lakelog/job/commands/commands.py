@@ -21,6 +21,7 @@ from lakelog.job.commands.flags import (
     EraseFlags,
     MaintainFlags,
     MergeFlags,
+    ResumeFlags,
     RunFlags,
     VerifyFlags,
 )
@@ -267,7 +268,9 @@ def _pause(work: JobContext) -> Outcome:
 
 
 def _resume(work: JobContext) -> Outcome:
-    return _run_on_topics(work, "resumed", lambda topic: topic.resume())
+    flags = ResumeFlags.of(vars(work.given))
+    flags.check_accept(has_one_topic=not work.given.all)
+    return _run_on_topics(work, "resumed", lambda topic: topic.resume(accept=flags.accept))
 
 
 def _check(work: JobContext) -> Outcome:

@@ -150,6 +150,20 @@ class PauseFlags(Flags):
 
 
 @dataclass(frozen=True)
+class ResumeFlags(Flags):
+    """The options of ``resume``."""
+
+    accept: list[str] | None = flag(
+        None, "Let one load pass the hazard whose id the stop has printed. Repeatable.", metavar="ID", kind=list
+    )
+
+    def check_accept(self, *, has_one_topic: bool) -> None:
+        """Raise `InvalidRequest` if ``--accept`` is given for several topics."""
+        if self.accept and not has_one_topic:
+            raise InvalidRequest("--accept requires exactly one topic.")
+
+
+@dataclass(frozen=True)
 class CheckFlags(Flags):
     """The options of ``check``."""
 
@@ -283,6 +297,7 @@ JOB_FLAGS: Mapping[str, type[Flags]] = {
     "restore": RestoreFlags,
     "revert": RevertFlags,
     "pause": PauseFlags,
+    "resume": ResumeFlags,
     "check": CheckFlags,
     "publish": PublishFlags,
     "clean": CleanFlags,

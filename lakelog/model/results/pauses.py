@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import datetime
-from dataclasses import dataclass
+from dataclasses import dataclass, field, replace
 
 from lakelog.model.hints import command_hint
 from lakelog.model.results.result import Result
@@ -18,6 +18,7 @@ class Pause(Result):
         reason: Why the topic was paused.
         since: When it was paused.
         repeated: The topic was in this state already.
+        accepted: The ids of the hazards that `Topic.resume` was asked to accept.
     """
 
     topic: str
@@ -25,9 +26,13 @@ class Pause(Result):
     reason: str = ""
     since: datetime.datetime | None = None
     repeated: bool = False
+    accepted: list[str] = field(default_factory=list)
 
     def describe(self) -> str:
         """Describe the state, to follow the topic's name."""
+        if self.accepted:
+            pause = f" The topic is still {replace(self, accepted=[]).describe()}" if self.paused else ""
+            return f"accepted {', '.join(self.accepted)}. That input now loads as it is.{pause}"
         if not self.paused:
             return "not paused." if self.repeated else "resumed. The next run loads what its sources have."
         reason = f" ({self.reason})" if self.reason else ""

@@ -10,6 +10,7 @@ from typing import TYPE_CHECKING, Any, NamedTuple
 
 from lakelog.api.binding.context import TopicContext
 from lakelog.api.operations.appending.checklist import CHECKS, describe_attempt
+from lakelog.api.operations.appending.hazard_scope import scope_hazards
 from lakelog.api.operations.appending.parsing import parse_and_evolve
 from lakelog.checks.check import NO_MAPPING, Attempt, Checklist, Input, Rewrite
 from lakelog.checks.known_keys import CurrentRows
@@ -112,12 +113,13 @@ def append_prepared(
         opener = build_opener(context, source, files, mapping)
         given = Input(mapping=mapping, paths=list_paths(source), rewrite=rewrite)
         # The commit is the last reader of the rows, and `bronze.append` looks for it before it raises any error.
-        result = repeat_if_lost(
-            context.name,
-            lambda _: _Append(context, functools.cache(opener), given, options, checks, captured).run(),
-            # The caller may still read what its own rewrite has computed.
-            release=rewrite is None,
-        )
+        with scope_hazards(context, source, options):
+            result = repeat_if_lost(
+                context.name,
+                lambda _: _Append(context, functools.cache(opener), given, options, checks, captured).run(),
+                # The caller may still read what its own rewrite has computed.
+                release=rewrite is None,
+            )
 
     LOGGER.info(
         "%s: appended %s at %s, version %s",

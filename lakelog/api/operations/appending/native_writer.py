@@ -21,6 +21,7 @@ from typing import Any, NoReturn, cast
 from lakelog.api.binding.context import TopicContext
 from lakelog.api.binding.lake_table import LakeTable
 from lakelog.api.operations.appending.checklist import CHECKS
+from lakelog.api.operations.appending.hazard_scope import scope_hazards
 from lakelog.checks import known_keys, source_times
 from lakelog.checks.check import Attempt
 from lakelog.errors import NOTHING_WRITTEN, Conflict, NotFound, TopicNotFound, build_needs_spark_error
@@ -95,6 +96,16 @@ class NativeWriter:
         ``check`` can reject the configuration that they would be committed under. ``files`` has the number of records
         that came from each file, in order. Several files are left to Spark if they may have a hazard.
         """
+        with scope_hazards(self._context, source, options):
+            return self._append(source, options, check, files)
+
+    def _append(
+        self,
+        source: Any,
+        options: AppendOptions,
+        check: Callable[[TopicLog], None] | None,
+        files: Mapping[str, int] | None,
+    ) -> Appended:
         context = self._context
         now = self._context.clock()
         is_local = get_lock_path(None, context.bronze) is not None
