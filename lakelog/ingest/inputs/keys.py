@@ -70,7 +70,7 @@ def build_key_frame(spark: SparkSession, values: Sequence[Any], data_type: DataT
 
 
 def parse_key(spark: SparkSession, key: Any, data_type: DataType) -> ParsedKey:
-    """Parse a key given as a Python or JSON value. A STRUCT key is a dict with all of its fields.
+    """Parse a key given as a Python or JSON value. A key of several fields is a dict with all of them.
 
     Raises:
         InvalidRequest: The key does not match the topic's key type.
@@ -91,6 +91,8 @@ def parse_key_rows(spark: SparkSession, keys: Sequence[Any], data_type: DataType
     """
     from pyspark.sql.types import StringType, StructType
 
+    if isinstance(data_type, StructType) and len(data_type.names) == 1:
+        keys = [key if key is None or isinstance(key, Mapping) else {data_type.names[0]: key} for key in keys]
     for key in keys:
         if isinstance(data_type, StructType) and (not isinstance(key, Mapping) or set(key) != set(data_type.names)):
             fields = ", ".join(f'"{name}": …' for name in data_type.names)
