@@ -97,7 +97,7 @@ def latest(
     call: CommandContext,
     topic: TopicArgument,
     at: At = None,
-    deleted: Annotated[bool, typer.Option(help="Show tombstones instead of live rows.")] = False,
+    deleted: Annotated[bool, typer.Option("--deleted", help="Show tombstones instead of live rows.")] = False,
     fresh: Fresh = False,
     format: FormatOption = "table",
     limit: Limit = None,

@@ -79,9 +79,9 @@ def test_cli_errors_have_no_python_syntax() -> None:
 
 
 def test_python_errors_have_no_cli_options() -> None:
-    shells = ("cli.", "job.", "model.hints", "storage.local_spark.prerequisites")
+    shells = ("cli.", "job.", "project.", "run.", "model.hints", "storage.local_spark.prerequisites")
     # These write lakelog.toml, which only commands do.
-    shells += ("setup.draft", "setup.init", "setup.replicate")
+    shells += ("setup.init", "setup.replicate")
     wrong = []
     for path, tree in parse_modules():
         if get_module_name(path).startswith(shells):

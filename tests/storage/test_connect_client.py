@@ -50,19 +50,22 @@ def remote(gateway):
     session.client.close()
 
 
-def test_collecting_a_closed_session_leaves_the_shared_threads_alone(gateway):
+def test_collecting_a_closed_session_leaves_the_shared_threads_alone(gateway, monkeypatch):
     gc.collect()
     session = SparkSession(gateway.url)
     Lake(session, "main.shop")
     session.client.close()
     assert session.is_stopped
-    shared = ExecutePlanResponseReattachableIterator._get_or_create_release_thread_pool()
+    shutdowns = []
+    monkeypatch.setattr(
+        ExecutePlanResponseReattachableIterator, "shutdown_threadpool_if_idle", lambda: shutdowns.append(1)
+    )
 
     reference = weakref.ref(session)
     del session
     gc.collect()
     assert reference() is None
-    assert shared.submit(int, "1").result() == 1
+    assert shutdowns == []
 
 
 def test_checkpoint_that_outlives_many_others_is_not_left_to_the_collector(monkeypatch):
