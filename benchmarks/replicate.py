@@ -19,8 +19,8 @@ from pathlib import Path
 from typing import NamedTuple
 from unittest import mock
 
+import polars
 import psutil
-from deltalake import DeltaTable
 from pyspark.sql import SparkSession
 
 from benchmarks.measure import measure_block, read_cpu_seconds
@@ -73,8 +73,7 @@ def measure_first_load(work: Path, rows: int, repeats: int) -> None:
                 run_job("lakelog", ["replicate", server.url, "--user", "cdc", "--config", folder / "lakelog.toml"])
             )
     tables = (
-        DeltaTable(folder / name).to_pyarrow_dataset().to_table().sort_by("id")
-        for name in ("plain", "lake/orders/published")
+        polars.read_delta(str(folder / name)).sort("id").to_arrow() for name in ("plain", "lake/orders/published")
     )
     expected, actual = tables
     if actual.num_rows != rows or actual.columns != expected.columns:

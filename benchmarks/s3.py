@@ -79,7 +79,7 @@ class Bucket:
 
     def _check(self, table: str) -> None:
         options = build_storage_options(table, {}, self.store.environment)
-        check_rows(DeltaTable(table, storage_options=options).to_pyarrow_dataset().to_table(), self.files, table)
+        check_rows(DeltaTable(table, storage_options=options).scan(), self.files, table)
 
 
 def _take_medians(samples: Sequence[Sample]) -> Sample:

@@ -192,9 +192,7 @@ class Comparison:
         command = ["apply"] if case.start is None else ["run", "--all" if case.small else names[0], *options]
         seconds = run_job("lakelog", [*command, "--config", folder / "lakelog.toml"])
         for topic in names if files else ():
-            check_rows(
-                DeltaTable(folder / "lake" / topic / "published").to_pyarrow_dataset(), files, f"{name}: {topic}"
-            )
+            check_rows(DeltaTable(folder / "lake" / topic / "published").scan(), files, f"{name}: {topic}")
         shutil.rmtree(self.work / name, ignore_errors=True)
         folder.rename(self.work / name)
         return seconds
@@ -214,7 +212,7 @@ class Comparison:
             upsert_with_delta_rs(str(files[0]), str(table)) if case.small else shutil.copytree(loaded, table)
         seconds = run_job(kind, [item for table in tables for item in (files[-1], table)])
         for table in tables:
-            check_rows(DeltaTable(table).to_pyarrow_dataset(), files, f"{name}: {kind}")
+            check_rows(DeltaTable(table).scan(), files, f"{name}: {kind}")
         if name == "parquet" and not loaded.exists():
             tables[0].rename(loaded)
         return seconds

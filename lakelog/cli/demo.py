@@ -52,7 +52,7 @@ INIT = (
 RUN = ("run", "--all")
 QUERY = "SELECT order_id, status, amount FROM orders ORDER BY order_id"
 READ_WITH_DUCKDB = f"""import duckdb, deltalake
-orders = deltalake.DeltaTable("lake/orders/published").to_pyarrow_dataset()
+orders = deltalake.DeltaTable("lake/orders/published").scan()
 print(duckdb.sql("{QUERY}"))"""
 
 

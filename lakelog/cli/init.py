@@ -11,6 +11,7 @@ from lakelog.cli.console import output
 from lakelog.cli.console.context import CommandContext, TopicArgument, register_command
 from lakelog.cli.console.input import parse_settings
 from lakelog.cli.topics import DeletionVectors, History, SoftDelete
+from lakelog.model.config import PUBLISHED_VECTORS
 from lakelog.model.hints import cli_hint
 from lakelog.model.names import TableRef, check_topic_name
 from lakelog.model.soft_deletes import add_soft_delete
@@ -107,14 +108,23 @@ def init(
     for line in preview.describe() if preview else ():
         output.print_line(line)
     if log is not None:
-        _print_next_steps(topic, table, view=view, has_suites=log.config.is_set("quality.suites"))
+        has_suites = log.config.is_set("quality.suites")
+        gets_vectors = table is not None and not log.config.is_set(PUBLISHED_VECTORS)
+        _print_next_steps(topic, table, view=view, has_suites=has_suites, gets_vectors=gets_vectors)
 
 
-def _print_next_steps(topic: str, table: TableRef | None, *, view: str | None, has_suites: bool) -> None:
+def _print_next_steps(
+    topic: str, table: TableRef | None, *, view: str | None, has_suites: bool, gets_vectors: bool
+) -> None:
     destination = f" and publish it to {table}" if table else ""
     if view:
         destination = f", and query the view {view}"
     output.print_line(f"Next, run {cli_hint('run', all=True)} to load the source{destination}.")
+    if gets_vectors:
+        output.print_line(
+            "A new published table gets deletion vectors. If one of its readers lacks support for them, first run\n"
+            f"{cli_hint('topic configure', topic, f'{PUBLISHED_VECTORS}=false')}."
+        )
     output.print_line("If a choice was wrong, repeat this command with --replace.")
     if not has_suites:
         output.print_line(

@@ -29,7 +29,7 @@ DeletionVectors = Annotated[
     bool,
     typer.Option(
         "--deletion-vectors",
-        help="Write only the changed rows of the latest and the published table. Not every Delta reader supports this.",
+        help="Turn on deletion vectors at any size, in the latest table and also in an existing published table.",
     ),
 ]
 SoftDelete = Annotated[

@@ -112,8 +112,8 @@ class Lake(BaseLake):
             soft_delete: Keep deleted rows in the published table, and flag them in this column. If ``delete_when``
                 reads the column, it is a TIMESTAMP where the source has times. Otherwise it is a BOOLEAN. To choose,
                 add the type: ``"deleted_at TIMESTAMP"`` has the time of the delete.
-            deletion_vectors: Write only the changed rows of the latest and the published table. Not every Delta
-                reader supports this.
+            deletion_vectors: Turn on deletion vectors at any size, in the latest table and also in an existing
+                published table. A new one has them anyway, unless ``publish.deletion.vectors`` is false.
             history: Keep every change, and publish each key's periods as a table of type 2. It stands for the
                 settings ``history.keep``, ``history.time`` and ``publish.history.table``.
             yes: Accept what the data suggests for the key, the order, the deletes and ``sync``, where they are left
@@ -230,7 +230,7 @@ class Lake(BaseLake):
                 The rows that are flagged already stay. ``"none"`` declines the proposal.
             partitions: The number of log partitions.
             settings: Other settings of the topic.
-            deletion_vectors: Write only the changed rows of the latest and the published table, as in `init`.
+            deletion_vectors: Turn on deletion vectors in the latest and the adopted table.
             dry_run: Check the table and its keys, and write nothing. The result's ``preview`` shows what a transform
                 returns for a sample, and how that differs from the table.
             source: What the old job reads, as in `init`. Its columns that the table lacks are left out.

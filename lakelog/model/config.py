@@ -526,10 +526,10 @@ SETTINGS: Mapping[str, Setting] = {
         ),
         Setting(
             PUBLISHED_VECTORS,
-            False,
+            True,
             _parse_boolean,
-            "use deletion vectors in the published table, from its next change on; if unset, the table's own property"
-            " decides",
+            "use deletion vectors in the published and the history table; readers must support them. If unset, a table"
+            " that lakelog creates has them, and any other keeps its own property",
         ),
         Setting(
             "publish.table",

@@ -11,6 +11,7 @@ from lakelog.latest import plans
 from lakelog.latest.erasure.erased import Erasure
 from lakelog.latest.plans import Plan
 from lakelog.model import limits
+from lakelog.model.config import PUBLISHED_VECTORS
 from lakelog.model.names import TableRef
 from lakelog.model.targets import HISTORY
 from lakelog.model.topic_log import TopicLog
@@ -130,6 +131,22 @@ class Attempt:
                 self.records <= limits.SMALL_MERGE_RECORDS and self.table_bytes <= limits.SMALL_TABLE_BYTES
             ),
         )
+
+    @property
+    def writes_vectors(self) -> bool:
+        """Whether the MERGE writes deletion vectors.
+
+        Unless the user has asked for them, a small table is rewritten. That takes fewer jobs, and leaves no deleted
+        value for a purge.
+        """
+        if not self.layout.has_vectors:
+            return False
+        return self.log.config.is_set(PUBLISHED_VECTORS) or self.table_bytes > limits.SMALL_TABLE_BYTES
+
+    @property
+    def merge_conf(self) -> dict[str, str]:
+        """The session settings that make a MERGE follow `writes_vectors`."""
+        return vectors.REWRITE_CONF if self.layout.allows_vectors and not self.writes_vectors else {}
 
     @property
     def table_rows(self) -> int:

@@ -16,7 +16,7 @@ from lakelog.model.table_comments import describe_published
 from lakelog.model.targets import CURRENT
 from lakelog.model.topic_log import TopicLog
 from lakelog.model.widening import build_struct
-from lakelog.publishing import target
+from lakelog.publishing import target, vectors
 from lakelog.publishing.target import TIME_SETTING
 from lakelog.storage import statistics, tables
 from lakelog.storage.catalog import DELETION_VECTORS, requires_deletion_vectors
@@ -29,9 +29,8 @@ from lakelog.storage.statement import lock_for_commit
 if TYPE_CHECKING:
     from pyspark.sql.types import StructType
 
-# A platform may turn deletion vectors on by default, and not every reader supports them. A session may also
-# make new tables append-only.
-NEW_TABLE_PROPERTIES = {"delta.enableChangeDataFeed": "true", DELETION_VECTORS: "false", "delta.appendOnly": "false"}
+# A session may make new tables append-only.
+NEW_TABLE_PROPERTIES = {"delta.enableChangeDataFeed": "true", "delta.appendOnly": "false"}
 
 
 def find_flag(log: TopicLog) -> Flag | None:
@@ -181,7 +180,7 @@ def create(log: TopicLog, table: TableRef) -> None:
     )
 
     filtered = [*log.rule.columns, *list_period_columns(log), target.get_time_column(log)]
-    skipping = statistics.build_properties(schema, filtered)
+    wanted = NEW_TABLE_PROPERTIES | statistics.build_properties(schema, filtered) | vectors.choose_for_new_table(log)
 
     def run(properties: dict[str, str]) -> None:
         log.spark.sql(
@@ -191,7 +190,7 @@ def create(log: TopicLog, table: TableRef) -> None:
 
     with lock_for_commit(log.spark, table, creating=True), tables.translate_errors(table):
         try:
-            run(NEW_TABLE_PROPERTIES | skipping)
+            run(wanted)
         except Exception as error:
             if "NON_EMPTY_LOCATION" in get_condition(error):
                 raise Refused(
@@ -202,4 +201,4 @@ def create(log: TopicLog, table: TableRef) -> None:
                 ) from error
             if not requires_deletion_vectors(error):
                 raise
-            run({**NEW_TABLE_PROPERTIES, **skipping, DELETION_VECTORS: "true"})
+            run({**wanted, DELETION_VECTORS: "true"})

@@ -27,6 +27,18 @@ SORTED_JOIN_CONF = {
 }
 # Unlike `plan_once`, this also replaces a few shuffle partitions, whose files would overlap.
 ONE_TASK_CONF = {SHUFFLE_PARTITIONS: "1", ADAPTIVE: "false"}
+# The properties of UniForm, each with the word in its value that turns it on.
+ICEBERG_PROPERTIES = {
+    "delta.universalFormat.enabledFormats": "iceberg",
+    "delta.enableIcebergCompatV1": "true",
+    "delta.enableIcebergCompatV2": "true",
+    "delta.enableIcebergCompatV3": "true",
+}
+
+
+def serves_iceberg(properties: Mapping[str, str]) -> bool:
+    """Return whether a table is also for Iceberg's readers, which fail on the deletion vectors that Delta writes."""
+    return any(word in properties.get(name, "").lower() for name, word in ICEBERG_PROPERTIES.items())
 
 
 @dataclass(frozen=True)
@@ -61,9 +73,14 @@ class Layout:
         )
 
     @property
-    def has_vectors(self) -> bool:
-        """Whether a MERGE writes deletion vectors instead of rewriting files."""
+    def allows_vectors(self) -> bool:
+        """Whether the table's property turns deletion vectors on."""
         return self.properties.get(DELETION_VECTORS, "").lower() == "true"
+
+    @property
+    def has_vectors(self) -> bool:
+        """Whether a publish may write deletion vectors instead of rewriting files."""
+        return self.allows_vectors and not serves_iceberg(self.properties)
 
     @property
     def is_by_key(self) -> bool:

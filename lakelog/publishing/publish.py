@@ -107,7 +107,7 @@ def publish(
             # An erasure that began meanwhile may have looked for its key before this commit wrote it.
             stale = erased.read_erasures(log.spark, log.root, log.uuid) != attempt.erasures
             if not (stale or after.diverged):
-                vectors.suggest(log, table, state, after.commit)
+                vectors.suggest(log, table, attempt.layout, state, after.commit)
                 return result
 
 

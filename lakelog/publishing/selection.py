@@ -74,13 +74,13 @@ def _read_merged(attempt: Attempt, since: Sequence[int]) -> Changes | None:
     merged = rows.read_merged(log, version, since, attempt.erasures)
     # Any number of records may change only columns that are not published.
     has_excluded = columns.select_types(log) != log.types
-    may_repeat = not attempt.layout.has_vectors and (has_excluded or not _has_new_values(attempt))
+    may_repeat = not attempt.writes_vectors and (has_excluded or not _has_new_values(attempt))
     if may_repeat and attempt.is_small and log.partitions == 1:
         return _drop_applied_in_one_task(attempt, merged)
     changes = Changes.compute(log, merged.coalesce(1) if attempt.is_small else merged, attempt.records)
     if rows.has_shared_keys(log, version, since, changes):
         return None
-    if attempt.layout.has_vectors and attempt.table_bytes > PROOF_FACTOR * limits.SMALL_TABLE_BYTES and changes.count:
+    if attempt.writes_vectors and attempt.table_bytes > PROOF_FACTOR * limits.SMALL_TABLE_BYTES and changes.count:
         return replace(changes, all_differ=new_versions.have_all_risen(attempt, since))
     if not may_repeat:
         return changes
@@ -103,7 +103,7 @@ def _read_restored(attempt: Attempt) -> Changes | None:
     changes = Changes.compute(log, changed)
     if rows.has_shared_keys(log, cursor.version, cursor.offsets, changes):
         return None
-    return changes if attempt.layout.has_vectors else _drop_repeated(attempt, changes)
+    return changes if attempt.writes_vectors else _drop_repeated(attempt, changes)
 
 
 def _has_new_values(attempt: Attempt) -> bool:

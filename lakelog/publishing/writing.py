@@ -192,7 +192,7 @@ def _delete_duplicates(attempt: Attempt) -> DataFrame:
         on=same_key,
         clauses="WHEN MATCHED THEN DELETE",
         user_metadata=json.dumps({"lakelog": "deduplicate"}),
-        conf=conversion.merge_conf,
+        conf=conversion.merge_conf | attempt.merge_conf,
     )
     return attempt.stored.alias("t").join(repeated.alias("s"), F.expr(same_key), "left_anti")
 
@@ -213,11 +213,11 @@ def _run_merge(attempt: Attempt, changes: Changes, conversion: Conversion) -> No
     conditions = [rows.build_same_key_sql(conversion, has_null=changes.has_null)]
     is_few = changes.can_broadcast and changes.count <= limits.SMALL_MERGE_RECORDS
     in_one_task = is_few and attempt.table_bytes <= ONE_TASK_FACTOR * limits.SMALL_TABLE_BYTES
-    conf = conversion.merge_conf | attempt.layout.build_merge_conf(attempt.table_rows)
+    conf = conversion.merge_conf | attempt.merge_conf | attempt.layout.build_merge_conf(attempt.table_rows)
     # Literals make Spark compile new code, which costs more than reading the keys of a small table.
     if not attempt.is_small:
         conditions.append(changes.build_range_filter(key_sql))
-        can_filter = attempt.layout.has_vectors and changes.count <= MAX_BITMAP_CHANGES
+        can_filter = attempt.writes_vectors and changes.count <= MAX_BITMAP_CHANGES
         is_cheaper = changes.is_worth_filtering(attempt.table_rows)
         if can_filter and plans.choose(attempt.log, Plan.PUBLISH_FILTERED, if_cheaper=is_cheaper):
             # Delta then shuffles only the rows that pass this filter, and not their whole files.
@@ -226,7 +226,7 @@ def _run_merge(attempt: Attempt, changes: Changes, conversion: Conversion) -> No
             in_one_task = is_few and attempt.table_rows <= MAX_FILTERED_ROWS
         else:
             plans.record(Plan.PUBLISH_MERGE)
-            conf |= joins.HINTED_BROADCASTS_CONF if attempt.layout.has_vectors else {}
+            conf |= joins.HINTED_BROADCASTS_CONF if attempt.writes_vectors else {}
     narrow_conf = ONE_TASK_CONF if in_one_task and can_narrow(attempt.log.spark) else {}
     with override_conf(attempt.log.spark, narrow_conf, is_narrow=True):
         tables.merge(

@@ -54,7 +54,7 @@ COMMENT_CLAUSE = re.compile(r" COMMENT '(?:[^'\\]|\\.)*'")
 WIDE_KEY_TYPES = r"BIGINT|STRING|DECIMAL\(\d+,\d+\)"
 SETTING_COMMENTS = {
     SETTING: "publish.table keeps an ordinary Delta table with the live rows.",
-    AUTO_VECTORS: "deletion.vectors.auto keeps merges cheap as the topic grows. It does not affect that table.",
+    AUTO_VECTORS: "deletion.vectors.auto keeps merges into the latest table cheap as the topic grows.",
     HAZARD_POLICY: "input.hazards stops a load whose rows are likely wrong.",
     INFERRED: 'The types of inferred.columns widen to fit later input. "*,-amount" means all columns except amount.',
     MAX_LAG: "max.compaction.lag.ms limits how long deleted and replaced values stay in the log.",

@@ -289,5 +289,6 @@ def apply_setup(plan: SetupPlan) -> None:
     if not course.properties.items() <= stored.items():
         table_properties.require_writable(name, stored)
         table_properties.change(lake.spark, topic.bronze, course.properties)
-    if plan.request.deletion_vectors and not all(map(topic.config.flag, ALL_VECTORS)) and course.is_repeated:
+    has_vectors = all(topic.config.is_set(name) and topic.config.flag(name) for name in ALL_VECTORS)
+    if plan.request.deletion_vectors and not has_vectors and course.is_repeated:
         topic.configure(ALL_VECTORS)

@@ -39,7 +39,7 @@ def upload_parquet(store: Store, name: str, statuses: Mapping[int, str]) -> None
 
 def read_published(store: Store) -> dict[int, str]:
     table = DeltaTable(PUBLISHED, storage_options=build_storage_options(PUBLISHED, {}, store.environment))
-    return {row["id"]: row["status"] for row in table.to_pyarrow_dataset().to_table().to_pylist()}
+    return {row["id"]: row["status"] for row in table.to_pyarrow_table(engine="datafusion").to_pylist()}
 
 
 @pytest.mark.integration

@@ -74,7 +74,7 @@ def deliver(name, rows):
 
 
 def read_orders():
-    rows = DeltaTable("sales/orders").to_pyarrow_dataset().to_table().to_pylist()
+    rows = DeltaTable("sales/orders").to_pyarrow_table(engine="datafusion").to_pylist()
     return {row["id"]: row["amount"] for row in rows}
 
 

@@ -76,7 +76,9 @@ class Script(threading.Event):
 def read_published(folder, topic):
     """Return a published table as a dict, which is empty before the first publish."""
     path = folder / "lake" / topic / "published"
-    rows = DeltaTable(path).to_pyarrow_dataset().to_table().to_pylist() if DeltaTable.is_deltatable(str(path)) else []
+    if not DeltaTable.is_deltatable(str(path)):
+        return {}
+    rows = DeltaTable(path).to_pyarrow_table(engine="datafusion").to_pylist()
     return {row["key"]: row["value"] for row in rows}
 
 
@@ -225,7 +227,9 @@ def test_growing_file_of_a_database_waits_for_its_end(spark, tmp_path, monkeypat
             file.write(json.dumps(change("vans", "c", key, "van", 10 * key)) + "\n")
 
     def list_keys():
-        return sorted(DeltaTable(tmp_path / "lake/vans/published").to_pyarrow_dataset().to_table()["id"].to_pylist())
+        return sorted(
+            DeltaTable(tmp_path / "lake/vans/published").to_pyarrow_table(engine="datafusion")["id"].to_pylist()
+        )
 
     def script():
         insert("2.ndjson", 2)

@@ -23,7 +23,6 @@ from lakelog.erasure.receipt import RESTRICTED_REMEDY
 from lakelog.model.retry import retry_on_conflict
 from lakelog.project.settings import load
 from lakelog.storage import tables
-from lakelog.storage.statement import override_conf
 from tests.job.test_published_schemas import told
 from tests.platforms.thrift_server import Connection, run_beeline
 
@@ -299,12 +298,9 @@ class Behaviors:
             return [tuple(row.values()) for row in told("pyiceberg", PYICEBERG, READ_ICEBERG, address)]
 
         topic.configure(value=f"{value}, city STRING")
-        with override_conf(spark, {"spark.databricks.delta.merge.deletionVectors.persistent": "false"}):
-            rows = publish_and_read({1: "paid", 2: None})
+        rows = publish_and_read({1: "paid", 2: None})
         assert rows == [(1, "paid", 1, None), (3, "new", 1, None), (4, "new", 1, None)]
-        # Without that setting, Delta writes deletion vectors that are not in Iceberg's Puffin format.
-        with pytest.raises(AssertionError, match="Incorrect magic bytes"):
-            publish_and_read({3: None})
+        assert publish_and_read({3: None}) == [(1, "paid", 1, None), (4, "new", 1, None)]
 
 
 _behaviors: Behaviors

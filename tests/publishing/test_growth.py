@@ -25,6 +25,7 @@ def test_runs_and_recovery_across_the_switch_to_deletion_vectors(spark, tmp_path
             def has_vectors(name):
                 return describe(client, name)["properties"]["delta.enableDeletionVectors"] == "true"
 
+            topic.configure({"publish.deletion.vectors": False})
             orders.run(client)
             original = dict(orders.versions)
             assert not has_vectors(topic.silver.sql())

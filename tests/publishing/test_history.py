@@ -123,7 +123,7 @@ def test_a_key_and_a_value_without_fields_have_periods_between_offsets(lake):
 
 @pytest.mark.long
 def test_duckdb_joins_facts_by_key_and_time(lake):
-    periods = DeltaTable(create_published_plans(lake).root + "/plans/history").to_pyarrow_dataset()
+    periods = DeltaTable(create_published_plans(lake).root + "/plans/history").to_pyarrow_table(engine="datafusion")
     connection = duckdb.connect()
     connection.register("periods", periods)
     joined = connection.sql("""

@@ -111,7 +111,7 @@ def test_a_copy_takes_both_tables_and_a_deletion_leaves_them(lake, tmp_path):
 
     deleted = lake.delete_topic("plans2")
     assert (deleted.published, deleted.history) == (f"{lake.root}/plans/published", table)
-    assert DeltaTable(table).to_pyarrow_table().num_rows == len(before)
+    assert DeltaTable(table).to_pyarrow_table(engine="datafusion").num_rows == len(before)
 
 
 def test_a_replaced_topic_keeps_its_periods_until_the_reload(lake, tmp_path):

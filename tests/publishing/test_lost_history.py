@@ -33,7 +33,7 @@ def empty_directory(tmp_path, monkeypatch):
 
 
 def read_plans():
-    return sorted(DeltaTable("lake/plans/history").to_pyarrow_table()["plan"].to_pylist())
+    return sorted(DeltaTable("lake/plans/history").to_pyarrow_table(engine="datafusion")["plan"].to_pylist())
 
 
 def test_state_remembers_its_last_loss():
@@ -124,7 +124,7 @@ def test_apply_completes_the_replacement_of_a_copy_only_if_it_keeps_the_tables(s
     run(cli, "run --all")
 
     assert read_plans() == ["free", "pro"]
-    assert DeltaTable("lake/plans/published").to_pyarrow_table()["plan"].to_pylist() == ["pro"]
+    assert DeltaTable("lake/plans/published").to_pyarrow_table(engine="datafusion")["plan"].to_pylist() == ["pro"]
     assert not Path("lake/tiers/published").exists() and not Path("lake/tiers/history").exists()
 
 
@@ -133,7 +133,7 @@ def test_replacement_of_a_copy_moves_a_table_on_request(spark, cli):
     run(cli, f"{hand_over_to_copy(cli)} --set publish.table=true")
     run(cli, "run --all")
 
-    assert DeltaTable("lake/tiers/published").to_pyarrow_table()["plan"].to_pylist() == ["pro"]
+    assert DeltaTable("lake/tiers/published").to_pyarrow_table(engine="datafusion")["plan"].to_pylist() == ["pro"]
     assert read_plans() == ["free", "pro"]
 
 

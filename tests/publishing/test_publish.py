@@ -150,7 +150,7 @@ def test_follows_new_columns_and_wider_types(lake):
     assert schema.simpleString() == "struct<id:bigint,visits:bigint,tags:map<string,int>,city:string>"
     assert schema["visits"].metadata["comment"] == "per year"
     assert read_published(customers) == [(1, 1, {"a": 1, "b": 2}, None), (2, 2, None, "Oslo")]
-    assert DeltaTable(path).protocol().min_reader_version == 1
+    assert DeltaTable(path).protocol().reader_features == ["deletionVectors"]
     assert DeltaTable(path).metadata().configuration["delta.enableChangeDataFeed"] == "true"
 
 

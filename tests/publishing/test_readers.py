@@ -46,10 +46,10 @@ def test_readers_get_the_readme_table(lake, spark, tmp_path):
     out = [{"order_id": 1001, "status": "shipped", "updated_at": at(9)}]
     assert spark.read.format("delta").load(path).toArrow().to_pylist() == out
     table = DeltaTable(path)
-    assert table.protocol().min_reader_version == 1
-    assert table.to_pyarrow_dataset().to_table().to_pylist() == out
+    assert table.protocol().reader_features == ["deletionVectors"]
+    assert table.to_pyarrow_table(engine="datafusion").to_pylist() == out
     assert polars.read_delta(path).to_dicts() == out
-    assert duckdb.from_arrow(table.to_pyarrow_dataset()).to_arrow_table().to_pylist() == out
+    assert duckdb.from_arrow(table.to_pyarrow_table(engine="datafusion")).to_arrow_table().to_pylist() == out
     streamed = spark.read.parquet(str(tmp_path / "feed")).orderBy("_commit_version", "order_id", "updated_at")
     assert [(row.order_id, row.status, row["_change_type"]) for row in streamed.collect()] == [
         (1001, "new", "insert"),

@@ -95,7 +95,7 @@ def test_a_growing_table_and_its_neighbors_survive_kills_and_races(spark, tmp_pa
     def assert_complete():
         for name, feed in feeds.items():
             topic = Lake(lake.root).topic(name)
-            published = DeltaTable(topic.status().published.table).to_pyarrow_dataset().to_table()
+            published = DeltaTable(topic.status().published.table).to_pyarrow_table(engine="datafusion")
             for rows in (topic.latest().toArrow(), published):
                 assert sorted((row["id"], row["note"]) for row in rows.to_pylist()) == sorted(feed.rows.items())
             assert (topic.ends(), topic.status().counts["records"]) == ({0: feed.records}, feed.records)

@@ -24,7 +24,7 @@ def enter(spark, cli, tmp_path, monkeypatch):
 
 
 def read_amounts():
-    return {row["id"]: row["amount"] for row in open_published().to_pyarrow_table().to_pylist()}
+    return {row["id"]: row["amount"] for row in open_published().to_pyarrow_table(engine="datafusion").to_pylist()}
 
 
 def test_an_archived_and_a_corrected_file_return_after_a_later_one(enter):

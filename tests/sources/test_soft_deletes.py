@@ -14,7 +14,9 @@ SETTINGS = {"publish.table": True, "soft.delete.column": "gone"}
 
 
 def read_rows(topic, *columns):
-    table = DeltaTable(f"{topic.root}/{topic.name}/published").to_pyarrow_dataset().to_table(columns=list(columns))
+    table = DeltaTable(f"{topic.root}/{topic.name}/published").to_pyarrow_table(
+        engine="datafusion", columns=list(columns)
+    )
     return sorted(tuple(row.values()) for row in table.to_pylist())
 
 

@@ -67,4 +67,4 @@ def test_udf_on_a_separate_executor(spark, tmp_path):
 
     assert job.returncode == 0, job.stdout + job.stderr[-3000:]
     published = DeltaTable(tmp_path / "job" / "lake" / "orders" / "published")
-    assert published.to_pyarrow_table().to_pylist() == [{"id": 1, "label": "42 without the file"}]
+    assert published.to_pyarrow_table(engine="datafusion").to_pylist() == [{"id": 1, "label": "42 without the file"}]

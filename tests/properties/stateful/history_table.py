@@ -53,7 +53,7 @@ def compare(episode: Episode) -> None:
     def get_bound(record):
         return record and (record.offset if model.strategy == "offset" else record.version)
 
-    rows = DeltaTable(published.table).to_pyarrow_dataset().to_table().to_pylist()
+    rows = DeltaTable(published.table).to_pyarrow_table(engine="datafusion").to_pylist()
     assert len({(row["id"], row["_period_id"]) for row in rows}) == len(rows), "two periods of a key share their id"
     periods = [(record, end) for record, end in published.periods if record not in model.erased]
     actual = [

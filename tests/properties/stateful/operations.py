@@ -705,7 +705,7 @@ def _enable_publishing(episode):
 
 def _compare_published(episode):
     model, status = episode.model, episode.reader.status().published
-    rows = DeltaTable(status.table).to_pyarrow_dataset().to_table().to_pylist()
+    rows = DeltaTable(status.table).to_pyarrow_table(engine="datafusion").to_pylist()
     expected = [(key, *model.fill(record.value).values()) for key, record in model.find_live(model.merged).items()]
     assert_same("the published table", (tuple(row.values()) for row in rows), expected)
     assert status.state == "current"

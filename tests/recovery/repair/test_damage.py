@@ -75,7 +75,7 @@ class Shop:
             put_back(self.lake / table, self.template / "backups" / backup)
 
     def read(self) -> dict[int, int]:
-        rows = DeltaTable(self.lake / "orders/published").to_pyarrow_dataset().to_table().to_pylist()
+        rows = DeltaTable(self.lake / "orders/published").to_pyarrow_table(engine="datafusion").to_pylist()
         assert len({row["id"] for row in rows}) == len(rows)
         return {row["id"]: row["amount"] for row in rows}
 
@@ -148,7 +148,7 @@ def test_doctor_names_each_damaged_table(shop, damage):
         ref = TableRef(str(shop.lake / table))
         salvage_table(None, survey_table(None, ref))
         assert survey_table(None, ref).problems == []
-        DeltaTable(ref.path).to_pyarrow_dataset().to_table()
+        DeltaTable(ref.path).to_pyarrow_table(engine="datafusion")
         put_back(shop.lake / table, shop.template / "lake")
 
 

@@ -222,7 +222,7 @@ def test_lost_files_on_s3(tmp_path):
         table = DeltaTable(
             f"{root}/orders/published", storage_options=build_storage_options(root, {}, store.environment)
         )
-        rows = table.to_pyarrow_dataset().to_table().to_pylist()
+        rows = table.to_pyarrow_table(engine="datafusion").to_pylist()
         assert {row["id"]: row["status"] for row in rows} == {1: "new", 2: "paid"}
 
 

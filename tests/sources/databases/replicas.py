@@ -33,7 +33,8 @@ def list_appended(summary):
 
 
 def read_published(topic):
-    return DeltaTable(f"lake/{topic}/published").to_pyarrow_dataset().to_table()
+    table = DeltaTable(f"lake/{topic}/published")
+    return table.to_pyarrow_table(engine="datafusion").cast(pyarrow.schema(table.schema().to_arrow()))
 
 
 def read_rows(topic):

@@ -213,5 +213,5 @@ def test_documents_that_would_fill_the_heap_are_published(tmp_path):
         session = 'master = "local[2]"\nmemory = "1g"\n'
         (tmp_path / "lakelog.toml").write_text(f'root = "./lake"\n[session]\n{session}[databases.shop]\n{login}')
         subprocess.run([sys.executable, "-m", "lakelog.cli.main", "run", "--all"], check=True)
-    keys = DeltaTable("lake/documents/published").to_pyarrow_dataset().to_table(columns=["id"])
+    keys = DeltaTable("lake/documents/published").to_pyarrow_table(engine="datafusion", columns=["id"])
     assert sorted(keys["id"].to_pylist()) == list(range(1, 1501))

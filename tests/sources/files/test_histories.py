@@ -54,7 +54,7 @@ class Project:
 
     def __init__(self, run_once, read_rows=None):
         self._run_once = run_once
-        self._read_rows = read_rows or (lambda: DeltaTable("lake/t/published").to_pyarrow_table())
+        self._read_rows = read_rows or (lambda: DeltaTable("lake/t/published").to_pyarrow_table(engine="datafusion"))
         self._config = tomlkit.parse(Path("lakelog.toml").read_text()).unwrap()
         self.settings = self._config["topics"]["t"]["sources"][0]
 
