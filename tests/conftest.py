@@ -259,7 +259,7 @@ def stored(tmp_path: Path, clock: Clock) -> Lake:
     """A lake that Spark wrote, opened without it."""
     from lakelog import Lake
 
-    with tarfile.open(Path(__file__).parent / "data" / "format-2.tar.gz") as archive:
+    with tarfile.open(Path(__file__).parent / "data" / "format-3.tar.gz") as archive:
         archive.extractall(tmp_path, filter="data")
     clock.now = 1_900_000_000_000
     return Lake(str(tmp_path / "lake"), clock=clock)

@@ -18,7 +18,7 @@ from lakelog.api.operations.queries import sql
 from lakelog.api.operations.recovery import lake_snapshots
 from lakelog.api.operations.repair.lake import repair_by_name
 from lakelog.api.operations.repair.plan import RepairPlan
-from lakelog.api.operations.topics import copying, lake_settings, lifecycle
+from lakelog.api.operations.topics import copying, lake_settings, lifecycle, upgrading
 from lakelog.errors import InvalidRequest
 from lakelog.model.arguments import choose_settings, validate_settings
 from lakelog.model.display import render_html_table
@@ -526,4 +526,4 @@ class BaseLake:
         Cost: two commits on each table of each topic, and one for the lake.
         """
         self._context.require_session("upgrade")
-        return lake_settings.upgrade_lake(self._context)
+        return upgrading.upgrade_lake(self._context, lambda topic: [], dry_run=False)

@@ -6,17 +6,17 @@ import uuid
 from collections.abc import Mapping, Sequence
 from typing import Any
 
-from lakelog.errors import NOTHING_WRITTEN, Conflict, InvalidConfig, LogIncomplete
+from lakelog.errors import NOTHING_WRITTEN, Conflict, LogIncomplete
 from lakelog.log import guard
 from lakelog.metadata import inspection
 from lakelog.metadata.commit_metadata import build_metadata
 from lakelog.metadata.log_rows import STATE_SEGMENT, build_control_frame
 from lakelog.metadata.tail import LogEnd, read_log_end
-from lakelog.model.hints import command_hint, verify_hint
+from lakelog.model.hints import verify_hint
 from lakelog.model.log_state import Intent, PartitionState
 from lakelog.model.retry import Attempts, raise_if_locked
 from lakelog.model.topic_log import TopicLog
-from lakelog.storage import table_properties, tables
+from lakelog.storage import tables
 
 
 def build_state_row(state: PartitionState, topic: str) -> tuple[Any, ...]:
@@ -78,18 +78,11 @@ def change_state(
 
 
 def require_writable(log: TopicLog, end: LogEnd) -> None:
-    """Check that the log has the current format and no pending multi-table operation.
+    """Check that the log has no pending multi-table operation.
 
     Raises:
-        InvalidConfig: The log has format 1.
         Conflict: An operation is pending. The next write completes it.
     """
-    if end.format < table_properties.FORMAT_VERSION:
-        raise InvalidConfig(
-            f"{log.table}: the log has format {end.format}, but this version of lakelog writes format"
-            f" {table_properties.FORMAT_VERSION}. Run {command_hint('Lake.upgrade()', 'lake upgrade')} once."
-            " Until then, the topic is read-only."
-        )
     if end.intent is not None:
         raise Conflict(
             f"{log.table}: the operation {end.intent.operation} is in progress or was interrupted.",

@@ -38,10 +38,9 @@ def begin(log: TopicLog, *, now: int, keeps_quarantine: bool = False) -> None:
     attempts = Attempts(log.name, "could not start the deletion", effect="Nothing was deleted.")
     while attempts.start_next():
         try:
+            table_properties.require_writable(log.name, table_properties.read(log.spark, log.table) or {})
             end = scan_log_end(log)
-            if end.format < table_properties.FORMAT_VERSION or (
-                end.intent is not None and end.intent.operation == DELETE
-            ):
+            if end.intent is not None and end.intent.operation == DELETE:
                 return
             if state.open_intent(log, end, DELETE, {KEEPS_QUARANTINE: True} if keeps_quarantine else {}, now=now):
                 return

@@ -69,11 +69,6 @@ class LogEnd:
         """The pending multi-table operation, if any."""
         return next((tail.state.intent for tail in self.tails.values() if tail.state.intent is not None), None)
 
-    @property
-    def format(self) -> int:
-        """The storage format: 1 if any partition's state has no sequence number, otherwise 2."""
-        return 2 if all(tail.state.sequence for tail in self.tails.values()) else 1
-
     def states(self) -> dict[int, PartitionState]:
         """Return the state of each partition."""
         return {index: tail.state for index, tail in self.tails.items()}

@@ -32,7 +32,7 @@ if TYPE_CHECKING:
 
 # A higher format means a newer lakelog. The properties of a topic are declared in `topic_properties`.
 FORMAT = f"{PREFIX}format"
-FORMAT_VERSION = 2
+FORMAT_VERSION = 3
 # Spark shows this when a name or value matches its secret pattern, even by accident ("hourly" contains "url").
 REDACTED = "*********(redacted)"
 # Seconds to wait for a concurrent CREATE, which occupies the path a second or two before it commits.
@@ -91,14 +91,19 @@ def require_readable(subject: str, stored: Mapping[str, str], table: object = No
         )
 
 
+def get_format(stored: Mapping[str, str]) -> int:
+    """Return the storage format in a table's properties."""
+    return int(stored.get(FORMAT, "1"))
+
+
 def require_writable(subject: str, stored: Mapping[str, str]) -> None:
     """Check that a table's format is not older than the one this lakelog writes.
 
     Raises:
         InvalidConfig: The lake needs an upgrade.
     """
-    stored_format = stored.get(FORMAT, "1")
-    if int(stored_format) < FORMAT_VERSION:
+    stored_format = get_format(stored)
+    if stored_format < FORMAT_VERSION:
         raise InvalidConfig(
             f"{subject} has format {stored_format} and is read-only, because this version of lakelog writes format"
             f" {FORMAT_VERSION}.",

@@ -23,7 +23,7 @@ from lakelog.storage.deltars import opening
 @pytest.fixture
 def orders(tmp_path, clock):
     """Key ``id``, value ``status, revision``, two partitions that end at 4, epoch 1."""
-    with tarfile.open(Path(__file__).parent.parent / "data" / "format-2.tar.gz") as archive:
+    with tarfile.open(Path(__file__).parent.parent / "data" / "format-3.tar.gz") as archive:
         archive.extractall(tmp_path, filter="data")
     return Lake(str(tmp_path / "lake"), clock=clock).topic("orders")
 

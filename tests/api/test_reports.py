@@ -68,8 +68,8 @@ def test_a_lost_snapshot_is_listed_as_lost(root, cli):
     assert "lost" in listing and "forever" not in listing
 
 
-def test_warnings_are_logged_unless_the_caller_prints_them(root, caplog):
-    topic, rows = Lake(root).topic("orders"), pyarrow.table({"id": [1], "revision": [9]})
+def test_warnings_are_logged_unless_the_caller_prints_them(stored, caplog):
+    topic, rows = stored.topic("orders"), pyarrow.table({"id": [1], "revision": [9]})
     with print_warnings(print):
         assert topic.append(rows).warnings
     topic.append(rows)
@@ -82,11 +82,12 @@ def test_warnings_are_logged_unless_the_caller_prints_them(root, caplog):
     ]
 
 
-def test_warnings_are_printed_without_a_logging_configuration(root):
-    script = "import sys, lakelog, pyarrow; lakelog.Lake(sys.argv[1]).topic('shop').append(pyarrow.table({'id': [1]}))"
-    result = subprocess.run([sys.executable, "-c", script, root], capture_output=True, text=True, check=True)
+def test_warnings_are_printed_without_a_logging_configuration(stored):
+    rows = "pyarrow.table({'id': [1], 'revision': [9]})"
+    script = f"import sys, lakelog, pyarrow; lakelog.Lake(sys.argv[1]).topic('orders').append({rows})"
+    result = subprocess.run([sys.executable, "-c", script, stored.root], capture_output=True, text=True, check=True)
     (line,) = result.stderr.splitlines()
-    assert line.startswith("shop: The input has ")
+    assert line.startswith("orders: The input has ")
 
 
 def test_unmerged_records_do_not_count_gaps(root):

@@ -9,7 +9,7 @@ import pytest
 
 from lakelog import Lake
 from lakelog.errors import InvalidConfig
-from lakelog.maintenance import upgrade
+from lakelog.maintenance.upgrade import steps as upgrade
 from lakelog.metadata.progress import read_stored_progress
 from lakelog.storage import table_properties
 from tests.tables import read_versions, unpack_lake
@@ -95,7 +95,7 @@ def test_interrupted_upgrade_resumes(old: Lake, monkeypatch: pytest.MonkeyPatch)
     for name in TOPICS:
         topic = old.topic(name)
         kept = [table_properties.read(old.spark, table)["lakelog.format"] for table in (topic.bronze, topic.silver)]
-        assert kept == ["2", "2"]
+        assert kept == ["3", "3"]
     assert set(read_stored_progress(old.spark, old.topic("orders").silver).batches) == {0, 1, 2}
     orders, prices = old.topic("orders"), old.topic("prices")
     assert orders.append([make_order(1, "again", "2026-02-01T00:00:00Z")], token="first").repeated, (

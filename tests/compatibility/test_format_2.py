@@ -29,7 +29,9 @@ def test_opens_without_spark(root, clock):
 
 
 def test_accepts_writes(spark, root, clock):
-    orders = Lake(spark, root, clock=clock).topic("orders")
+    lake = Lake(spark, root, clock=clock)
+    lake.upgrade()
+    orders = lake.topic("orders")
     assert [row["value"]["status"] for row in orders.quarantined().collect()] == ["wrong"]
     assert orders.append([order(4, "unmerged", 1)], token="last").repeated
     assert orders.append([order(3, "paid", 2), order(2, "late", 1)]).offsets == {0: (4, 5), 1: (4, 5)}

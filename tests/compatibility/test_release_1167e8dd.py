@@ -6,6 +6,7 @@ import pytest
 from deltalake import DeltaTable
 
 from lakelog import Lake
+from tests.compatibility.upgrading import open_upgraded
 from tests.compatibility.write_release_5fa898eb import write_changes
 from tests.compatibility.write_release_1167e8dd import write_dump
 from tests.tables import unpack_lake
@@ -37,13 +38,13 @@ def test_opens_without_spark(folder, clock):
 @pytest.mark.long
 def test_run_continues_without_what_was_undone(spark, folder, clock):
     write_changes(folder, "5.csv", "2,late,2,U", "5,new,1,I")
-    Lake(spark, str(folder / "lake"), clock=clock).run(folder / "lakelog.toml", topic="orders")
+    open_upgraded(spark, folder / "lake", clock=clock).run(folder / "lakelog.toml", topic="orders")
     assert read_published(folder, "orders", "status") == {**ORDERS, 5: "new"}
 
 
 @pytest.mark.long
 def test_its_loads_can_be_reverted(spark, folder, clock):
-    lake = Lake(spark, str(folder / "lake"), clock=clock)
+    lake = open_upgraded(spark, folder / "lake", clock=clock)
     lake.topic("orders").revert("4.csv", publish=True)
     lake.topic("stock").revert("stock_2023-11-02.csv", publish=True)
     assert read_published(folder, "stock", "qty") == STOCK

@@ -59,6 +59,7 @@ def test_opens_without_damage(spark, lake):
 
 
 def test_guessed_delete_stays_and_warns_of_each_removal_until_it_is_confirmed(spark, lake):
+    lake.upgrade()
     configuration = adopt(lake)
     (source,) = configuration["topics"]["orders"]["sources"]
     assert source["removed_rows"] == "delete"
@@ -83,18 +84,18 @@ def test_views_work_before_and_after_the_upgrade(spark, lake):
     live = f"{SCHEMA}.orders"
     history = f"{live}_history"
     in_january = "_valid_from <= '2023-01-15' AND (_is_current OR '2023-01-15' < _valid_to)"
-    lake.topic("orders").append([{"id": 6, "status": "new", "updated_at": "2023-03-01T00:00:00Z"}])
 
-    def check_views(*, ids_in_january):
+    def check_views(*, ids_in_january, unmerged):
         assert list_statuses(spark.table(live)) == ORDERS
-        assert list_statuses(spark.table(f"{live}_fresh")) == [*ORDERS, (6, "new")]
+        assert list_statuses(spark.table(f"{live}_fresh")) == ORDERS + unmerged
         assert [row.id for row in spark.table(f"{live}_deleted").collect()] == [1]
-        assert {row.key.id for row in spark.table(f"{live}_log").collect()} == {1, 2, 3, 4, 5, 6}
+        assert {row.key.id for row in spark.table(f"{live}_log").collect()} == {1, 2, 3, 4, 5, *dict(unmerged)}
         assert list_statuses(spark.table(history).filter(in_january)) == [(key, "new") for key in ids_in_january]
 
     # That release's view gives the deleted key an empty period.
-    check_views(ids_in_january=[2, 3, 4, 5])
+    check_views(ids_in_january=[2, 3, 4, 5], unmerged=[])
     lake.upgrade()
-    check_views(ids_in_january=[1, 2, 3, 4, 5])
+    lake.topic("orders").append([{"id": 6, "status": "new", "updated_at": "2023-03-01T00:00:00Z"}])
+    check_views(ids_in_january=[1, 2, 3, 4, 5], unmerged=[(6, "new")])
     assert spark.catalog.getTable(history).description == USER_COMMENT
     assert [read_mark(spark, view) for view in (live, f"{live}_fresh", history)] == ["live", "fresh", "history"]

@@ -7,6 +7,7 @@ from deltalake import DeltaTable
 
 from lakelog import Lake
 from tests.compatibility.release_8a4dbb1 import pairs
+from tests.compatibility.upgrading import open_upgraded
 from tests.compatibility.write_release_5fa898eb import write_changes
 from tests.tables import unpack_lake
 
@@ -40,7 +41,7 @@ def test_run_continues(spark, folder, clock):
     table = str(folder / "lake" / "orders" / "published")
     table_id = DeltaTable(table).metadata().id
     write_changes(folder, "4.csv", "2,late,2,U", "5,new,1,I")
-    (run,) = Lake(spark, str(folder / "lake"), clock=clock).run(folder / "lakelog.toml")
+    (run,) = open_upgraded(spark, folder / "lake", clock=clock).run(folder / "lakelog.toml")
     assert run.error is None
     assert pairs(read_published(spark, folder, "orders")) == {**PUBLISHED, 3: "paid", 5: "new"}
     assert DeltaTable(table).metadata().id == table_id
@@ -48,7 +49,7 @@ def test_run_continues(spark, folder, clock):
 
 @pytest.mark.long
 def test_adopted_table_continues(spark, folder, clock):
-    people = Lake(spark, str(folder / "lake"), clock=clock).topic("people")
+    people = open_upgraded(spark, folder / "lake", clock=clock).topic("people")
     people.append([{"id": 2, "name": "Max", "country": "fr"}])
     people.merge()
     people.publish()

@@ -7,8 +7,9 @@ from pathlib import Path
 
 import pytest
 
-from lakelog import GateFailed, Lake
+from lakelog import GateFailed
 from tests.adoption.shop import read_rows, read_version
+from tests.compatibility.upgrading import open_upgraded
 from tests.compatibility.write_release_5fa898eb import NOW
 from tests.compatibility.write_release_8613c0c6 import PRODUCTION, SCHEMA, adopt, merge_by_hand, send
 from tests.tables import unpack_lake
@@ -29,7 +30,7 @@ def lake(request, spark, tmp_path):
     # The folder _lakelog holds only lock files.
     for table in (tmp_path / "tables").glob("[a-z]*"):
         spark.sql(f"CREATE TABLE {SCHEMA}.{table.name} USING delta LOCATION '{table}'")
-    yield Lake(spark, SCHEMA, clock=lambda: UPGRADED_AT)
+    yield open_upgraded(spark, SCHEMA, clock=lambda: UPGRADED_AT)
     spark.sql(f"DROP SCHEMA {SCHEMA} CASCADE")
 
 

@@ -5,6 +5,7 @@ import pytest
 from lakelog import Lake
 from lakelog.sources.append import append_from
 from tests.compatibility.release_8a4dbb1 import ARCHIVE, FIRST, list_sources, pairs
+from tests.compatibility.upgrading import open_upgraded
 from tests.compatibility.write_release_8a4dbb1 import change, write_file
 from tests.tables import unpack_lake
 
@@ -47,7 +48,7 @@ def test_opens_without_spark(folder, clock):
 
 @pytest.mark.long
 def test_sources_quarantine_and_snapshots_continue(spark, folder, clock):
-    orders = Lake(spark, str(folder / "lake"), clock=clock).topic("orders")
+    orders = open_upgraded(spark, folder / "lake", clock=clock).topic("orders")
     assert orders.quarantined().count() == 2
     assert orders.append([{"id": 3, "status": "again", "revision": 9}], token="t").repeated
     write_file(folder / "orders" / "3.csv", "id,status,revision", "2,late,1", "4,paid,2")
@@ -67,7 +68,7 @@ def test_sources_quarantine_and_snapshots_continue(spark, folder, clock):
 
 @pytest.mark.long
 def test_dumps_continue(spark, folder, clock):
-    prices = Lake(spark, str(folder / "lake"), clock=clock).topic("prices")
+    prices = open_upgraded(spark, folder / "lake", clock=clock).topic("prices")
     write_file(folder / "prices" / "dump10.csv", "item,cents", "apple,10", "pear,8", "fig,10")
     (loaded,) = load(folder, prices)
     assert (loaded.files, loaded.known, loaded.warnings) == (1, 2, {})
@@ -78,7 +79,7 @@ def test_dumps_continue(spark, folder, clock):
 @pytest.mark.long
 def test_change_stream_continues(spark, folder, clock):
     """Redelivered changes lose to stored ones, and later changes win."""
-    shop = Lake(spark, str(folder / "lake"), clock=clock).topic("shop")
+    shop = open_upgraded(spark, folder / "lake", clock=clock).topic("shop")
     write_file(
         folder / "shop" / "2.ndjson",
         change("u", 3, "older", 1450, 1400),

@@ -9,6 +9,7 @@ import pytest
 
 from lakelog import Lake
 from lakelog.model import limits
+from tests.compatibility.upgrading import open_upgraded
 from tests.compatibility.write_release_97cc68f5 import DAY_MS, LAST_RUN, SCHEMA, run, send
 from tests.tables import unpack_lake
 
@@ -26,6 +27,7 @@ def project(spark, tmp_path):
     # The folder _lakelog holds only lock files.
     for table in (tmp_path / "tables").glob("[a-z]*"):
         spark.sql(f"CREATE TABLE {SCHEMA}.{table.name} USING delta LOCATION '{table}'")
+    open_upgraded(spark, SCHEMA, clock=lambda: LAST_RUN)
     yield
     spark.sql(f"DROP SCHEMA {SCHEMA} CASCADE")
 

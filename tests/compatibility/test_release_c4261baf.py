@@ -10,6 +10,7 @@ from deltalake import DeltaTable
 
 from lakelog import Lake, Refused
 from lakelog.erasure.progress import UNCHECKED
+from tests.compatibility.upgrading import open_upgraded
 from tests.compatibility.write_release_5fa898eb import NOW, write_changes
 from tests.compatibility.write_release_c4261baf import ERASED_KEY, MINUTE_MS, write_events
 from tests.tables import unpack_lake
@@ -28,7 +29,7 @@ def folder(tmp_path):
 
 @pytest.fixture
 def lake(spark, folder):
-    return Lake(spark, str(folder / "lake"), clock=lambda: UPGRADED_AT)
+    return open_upgraded(spark, folder / "lake", clock=lambda: UPGRADED_AT)
 
 
 def list_statuses(rows):

@@ -1,4 +1,7 @@
-"""The program that wrote tests/data/format-2.tar.gz. Run it with release 13ed25d: ``write_format_2.py FOLDER``."""
+"""The program that wrote tests/data/format-2.tar.gz. Run it with release 13ed25d: ``write_format_2.py FOLDER``.
+
+With release 0.11.0, it wrote tests/data/format-3.tar.gz.
+"""
 
 import sys
 

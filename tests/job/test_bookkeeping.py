@@ -62,15 +62,6 @@ def test_large_files_of_leases_expire_before_the_reports(stored, clock, monkeypa
     assert rows == {("run", "first"), ("run", "second"), ("lease", "second")}
 
 
-def test_an_older_lake_keeps_its_run_records(stored, clock, monkeypatch):
-    monkeypatch.setattr(runs_table, "COMPACTION_INTERVAL", 2)
-    for number in range(4):
-        clock.tick(40 * DAY)
-        record_run(stored, "often", str(number))
-    rows = DeltaTable(f"{stored.root}/_lakelog/runs").to_pyarrow_dataset().to_table().to_pylist()
-    assert {row["run_id"] for row in rows if row["verb"] == "run"} >= set("0123")
-
-
 @pytest.mark.long
 def test_run_records_expire_on_spark(lake, clock, monkeypatch):
     monkeypatch.setenv("LAKELOG_METADATA_READER", "spark")

@@ -24,7 +24,6 @@ from lakelog.quality.merge_gate import Acceptance, MergeGate
 from lakelog.snapshots import retention, take
 from lakelog.storage import commit_cache
 from lakelog.storage.lost_executors import survives_lost_executors
-from lakelog.storage.table_properties import FORMAT_VERSION
 
 LOGGER = logging.getLogger("lakelog")
 
@@ -117,7 +116,7 @@ def confirm_merged(log: TopicLog) -> Merged | None:
     """Return the result of a merge that has nothing to do or to report, and otherwise None. This needs no Spark."""
     state = read_progress(log)
     end = read_log_end(log, pin=True)
-    if state.next != end.ends() or state.rule != log.rule or end.intent is not None or end.format < FORMAT_VERSION:
+    if state.next != end.ends() or state.rule != log.rule or end.intent is not None:
         return None
     require_same_log(log, state, end)
     require_no_gap(log, state, end)

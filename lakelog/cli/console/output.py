@@ -306,11 +306,17 @@ def print_repaired(result: Repaired) -> None:
 
 
 def print_upgraded(result: Upgraded) -> None:
-    """Print each step of an upgrade."""
-    if not result.done:
-        print_line(f"{result.root}: already at format {result.format}")
+    """Print each step of an upgrade, and the rules that change for each topic."""
     for action in result.done:
         print_line(action)
+    for topic, rules in result.rules.items():
+        print_line(f"{topic}: {format_count(len(rules), 'rule')} {'would change' if result.dry_run else 'changed'}")
+        for rule in rules:
+            print_line(f"  {rule}")
+    for warning in result.warnings:
+        print_message(f"Warning: {warning}")
+    if not (result.done or result.rules or result.warnings):
+        print_line(f"{result.root}: no topic needs an upgrade to format {result.format}")
 
 
 def print_merged(result: Merged) -> None:

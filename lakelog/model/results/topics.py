@@ -117,8 +117,23 @@ class Repaired(Result):
 
 @dataclass(frozen=True)
 class Upgraded(Result):
-    """The result of upgrading a lake to ``format``. ``done`` has one sentence per step taken."""
+    """The result of upgrading a lake to ``format``.
+
+    Attributes:
+        done: One sentence for each step taken.
+        rules: For each topic that had an earlier format, one sentence for each rule that changes.
+        warnings: What the upgrade could not read or convert.
+    """
 
     root: str
     format: int
     done: list[str]
+    rules: dict[str, list[str]] = field(default_factory=dict)
+    dry_run: bool = False
+    warnings: list[str] = field(default_factory=list)
+
+    def _list_warnings(self) -> list[str]:
+        changed = []
+        for topic, rules in self.rules.items():
+            changed += label_lines(topic, rules)
+        return changed + self.warnings

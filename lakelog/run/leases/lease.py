@@ -316,11 +316,8 @@ def compact_if_due(lake: BaseLake) -> bool:
 
     def find_expiry() -> runs_table.Expiry:
         settings = {item["name"]: item for item in lake.describe()}
-        setting = settings["run.retention.ms"]
+        retention = int(settings["run.retention.ms"]["value"])
         now = lake.clock()
-        # Earlier releases kept every report, so their lakes lose none until they opt in.
-        has_opted_in = setting["origin"] != "default" or int(settings["maintenance.interval.ms"]["value"]) > 0
-        retention = int(setting["value"]) if has_opted_in else -1
         kept = [lease.run for lease in read_newest(open_table(spark, table)).values()]
         return runs_table.Expiry(
             0 if retention < 0 else max(0, now - retention), now - runs_table.LEASE_RETENTION_MS, kept

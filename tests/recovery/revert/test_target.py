@@ -12,6 +12,7 @@ from lakelog.model.loads import BatchRow
 from lakelog.recovery.restore.plan import _skip_reverts
 from lakelog.recovery.revert.target import Target, choose
 from tests.compatibility.release_8a4dbb1 import ARCHIVE, FIRST, pairs
+from tests.compatibility.upgrading import open_upgraded
 from tests.tables import unpack_lake
 
 
@@ -72,7 +73,7 @@ def test_a_snapshot_has_the_loads_between_a_reverted_one_and_the_revert():
 
 @pytest.mark.long
 def test_a_load_of_an_earlier_release_is_reverted(spark, root, clock):
-    topic = Lake(spark, root, clock=clock).topic("orders")
+    topic = open_upgraded(spark, root, clock).topic("orders")
     ids = {load.files[0]: load.id for load in topic.loads() if load.files}
     topic.revert("2.csv")
     assert pairs(Lake(root).topic("orders").latest()) == FIRST

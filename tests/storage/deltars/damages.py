@@ -164,10 +164,10 @@ DAMAGES: dict[str, Damage] = {
         topic / "bronze", 'lakelog.topic.uuid":"', 'lakelog.topic.uuid":"x'
     ),
     "bronze-newer-format": lambda lake, topic: rewrite_commits(
-        topic / "bronze", '"lakelog.format":"2"', '"lakelog.format":"9"'
+        topic / "bronze", '"lakelog.format":"3"', '"lakelog.format":"9"'
     ),
     "lake-newer-format": lambda lake, topic: rewrite_commits(
-        _get_table_path(lake, topic), '"lakelog.format":"2"', '"lakelog.format":"9"'
+        _get_table_path(lake, topic), '"lakelog.format":"3"', '"lakelog.format":"9"'
     ),
     "lake-without-format": lambda lake, topic: rewrite_commits(
         _get_table_path(lake, topic), "lakelog.format", "lakelog.other"

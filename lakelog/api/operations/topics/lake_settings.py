@@ -1,4 +1,4 @@
-"""Read and change a lake's default settings and storage format."""
+"""Read and change a lake's default settings."""
 
 from __future__ import annotations
 
@@ -8,13 +8,10 @@ from typing import Any
 from lakelog.api.binding.lake_context import LakeContext
 from lakelog.errors import InvalidConfig
 from lakelog.latest import derived_views, silver
-from lakelog.maintenance import upgrade
 from lakelog.model.arguments import validate_settings
 from lakelog.model.config import SETTINGS, TopicConfig, did_you_mean, parse
-from lakelog.model.results import Upgraded
 from lakelog.snapshots import retention
 from lakelog.storage import table_properties
-from lakelog.storage.table_properties import FORMAT, FORMAT_VERSION
 
 
 def describe_defaults(context: LakeContext) -> list[dict[str, Any]]:
@@ -59,17 +56,3 @@ def configure_lake(context: LakeContext, settings: Mapping[str, Any]) -> None:
     if silver.TABLE_PROPERTY_SETTINGS & set(settings):
         for topic in context.open_all(context.open_topic):
             retention.apply_retention(topic.log, topic.config, now=context.clock())
-
-
-def upgrade_lake(context: LakeContext) -> Upgraded:
-    """Upgrade the lake's tables and catalog views to the current storage format."""
-    stored = context.table.require_lake()
-    changes = [
-        change
-        for topic in context.open_all(context.open_topic)
-        for change in upgrade.upgrade(topic.log, now=context.clock())
-    ]
-    if int(stored[FORMAT]) < FORMAT_VERSION:
-        table_properties.change(context.spark, context.table.table, {FORMAT: str(FORMAT_VERSION)})
-        changes.append(f"{context.table.table}: format {FORMAT_VERSION}")
-    return Upgraded(context.root, FORMAT_VERSION, changes)

@@ -1,15 +1,18 @@
-"""Upgrade a topic's tables to the current storage format.
+"""Convert a topic's tables to the current storage format.
 
-Format 1 (lakelog 0.1) stores the log state as one row per epoch, and does not record the last merged append. Such a
-topic is read-only until it is upgraded, because an older lakelog may still be writing to it.
+Each step looks at what is stored and writes only what is missing, so an interrupted upgrade resumes, and a table that
+was restored from a backup is converted again. The log's format changes after its rows, and until then the topic is
+read-only. From then on, earlier releases refuse to open it.
 """
 
 from __future__ import annotations
 
 import uuid
+from collections.abc import Sequence
 
 from lakelog.latest import derived_views, upsert, views
 from lakelog.log import bronze, state
+from lakelog.maintenance.upgrade.rules import Change, combine_properties
 from lakelog.metadata.progress import Progress, read_progress
 from lakelog.metadata.tail import read_log_end
 from lakelog.model.names import TableRef, quote_literal
@@ -20,32 +23,40 @@ from lakelog.publishing.ownership import find_owned
 from lakelog.storage import table_properties, tables
 from lakelog.storage.catalog import skip_if_restricted
 from lakelog.storage.statement import lock_for_commit
-from lakelog.storage.table_properties import FORMAT, FORMAT_VERSION
+from lakelog.storage.table_properties import FORMAT, FORMAT_VERSION, get_format
 
 
-def upgrade(log: TopicLog, *, now: int) -> list[str]:
-    """Upgrade a topic's tables. Idempotent: after an interruption the topic is readable and the next call resumes.
+def upgrade(log: TopicLog, changes: Sequence[Change], *, now: int) -> list[str]:
+    """Convert a topic's tables, and create its catalog views again. Return a description of each write.
 
-    The log gets its state rows, then the format property that stops older versions from writing. Silver gets the last
-    merged append of each partition, then its format property. Catalog views are recreated regardless of the format.
-
-    Returns:
-        A description of each change made.
+    ``changes`` apply only if the log has an earlier format.
     """
-    changes = []
+    done = []
     if _write_state_rows(log, now=now):
-        changes.append(f"{log.table}: a state row for each partition")
+        done.append(f"{log.table}: a state row for each partition")
     if _read_format(log, log.table) < FORMAT_VERSION:
-        table_properties.change(log.spark, log.table, {FORMAT: str(FORMAT_VERSION)})
-        changes.append(f"{log.table}: format {FORMAT_VERSION}")
-    if _read_format(log, log.silver) < FORMAT_VERSION:
+        _convert_properties(log, changes)
+        done.append(f"{log.table}: format {FORMAT_VERSION}")
+    silver_format = _read_format(log, log.silver)
+    if silver_format == 1:
         _record_merged_batches(log, now=now)
+    if silver_format < FORMAT_VERSION:
         table_properties.change(log.spark, log.silver, {FORMAT: str(FORMAT_VERSION)})
-        changes.append(f"{log.silver}: format {FORMAT_VERSION}")
-    changes += _add_comments(log)
+        done.append(f"{log.silver}: format {FORMAT_VERSION}")
+    done += _add_comments(log)
     views.create(log)
     derived_views.create(log)
-    return changes
+    return done
+
+
+def _convert_properties(log: TopicLog, changes: Sequence[Change]) -> None:
+    """Change the log's properties. The format is in the last commit, so that no change is lost to an interruption."""
+    properties = combine_properties(changes)
+    if None in properties.values():
+        # A removal takes a commit of its own.
+        table_properties.change(log.spark, log.table, properties)
+        properties = {}
+    table_properties.change(log.spark, log.table, {**properties, FORMAT: str(FORMAT_VERSION)})
 
 
 def _add_comments(log: TopicLog) -> list[str]:
@@ -66,11 +77,11 @@ def _add_comments(log: TopicLog) -> list[str]:
 
 
 def _read_format(log: TopicLog, table: TableRef) -> int:
-    return int((table_properties.read(log.spark, table) or {}).get(FORMAT, "1"))
+    return get_format(table_properties.read(log.spark, table) or {})
 
 
 def _write_state_rows(log: TopicLog, *, now: int) -> bool:
-    """Write a state row for every partition that has none. Return whether any was written."""
+    """Write a state row for each partition of format 1, which stores only epochs. Return whether any was written."""
     attempts = Attempts(log.name, "could not upgrade the log", effect="Nothing was changed.")
     while attempts.start_next():
         end = read_log_end(log)
@@ -84,7 +95,7 @@ def _write_state_rows(log: TopicLog, *, now: int) -> bool:
 
 
 def _record_merged_batches(log: TopicLog, *, now: int) -> None:
-    """Record the last merged append of each partition in silver's control rows."""
+    """Record the last merged append of each partition in silver's control rows. Format 1 did not store it."""
     attempts = Attempts(log.name, "could not upgrade the latest table", "Try again later.")
     while attempts.start_next():
         before = read_progress(log, from_rows=True)

@@ -1,0 +1,25 @@
+"""Upgrade a lake, and list the changed rules of the sources that its configuration declares."""
+
+from __future__ import annotations
+
+from lakelog.api.binding.context import TopicContext
+from lakelog.api.binding.lake_context import LakeContext
+from lakelog.api.operations.topics.upgrading import upgrade_lake
+from lakelog.model.results import Upgraded
+from lakelog.project.settings import Settings
+from lakelog.sources.databases.config import REPLICA_OF
+from lakelog.sources.upgrade import describe_changes
+
+
+def upgrade_project(context: LakeContext, settings: Settings, *, dry_run: bool) -> Upgraded:
+    """Upgrade the lake. See `Lake.upgrade`."""
+
+    def describe_sources(topic: TopicContext) -> list[str] | None:
+        if topic.name in settings.sources:
+            return describe_changes(topic, settings.sources[topic.name])
+        database = settings.databases.get(topic.config.text(REPLICA_OF).partition("/")[0])
+        if database is None:
+            return None
+        return describe_changes(topic, [] if database.stream is None else [database.stream])
+
+    return upgrade_lake(context, describe_sources, dry_run=dry_run)
