@@ -108,8 +108,8 @@ def _erase_from_snapshots(log: TopicLog, target: KeyDigests, intent: Intent) -> 
                 stale |= not maintain.materialize_snapshot(log, entry, new_copies[location])
         if not stale:
             break
-    # The intent also lists copies that were unregistered before an interruption. Older intents have no such list.
-    for name in sorted({*intent.arguments.get("copies", ()), *(copy for _, copy in new_copies if copy is not None)}):
+    # The intent also lists copies that were unregistered before an interruption.
+    for name in sorted({*intent.arguments["copies"], *(copy for _, copy in new_copies if copy is not None)}):
         maintain.drop_copy(log, name)
 
 

@@ -245,13 +245,13 @@ def test_advice_is_followed(here: Path, cli: Cli, spark: SparkSession) -> None:
         topic.append([{"key": "a", "value": name}])
         topic.merge()
 
-    changed = cli("topic configure orders --config compaction.strategy=timestamp")
+    changed = cli("topic configure orders --set compaction.strategy=timestamp")
     warning = "Warning: The latest table was built with the rule offset, but the topic now uses timestamp."
     assert warning in changed.err
     assert "`lakelog merge orders --rebuild` once." in changed.err
     follow(cli, "merge orders")
 
-    assert cli("topic configure orders --config compaction.strategy=timestamp").err == ""
+    assert cli("topic configure orders --set compaction.strategy=timestamp").err == ""
 
     # Replace the latest table with another topic's.
     shutil.rmtree(here / "lake" / "orders" / "silver")

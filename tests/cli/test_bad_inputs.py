@@ -257,7 +257,7 @@ FLAGS = [
     *bad(
         "INVALID_CONFIG",
         2,
-        (f"topic create x --config segment.ms {IN}", "NAME=VALUE"),
+        (f"topic create x --set segment.ms {IN}", "NAME=VALUE"),
         (f"lake configure --config x {IN}", "NAME=VALUE"),
         ("topic list --config nowhere.toml", "cannot be read"),
         ("topic create x --config nowhere.toml", "cannot be read"),
@@ -368,8 +368,8 @@ CONFIG = [
     *bad(
         "INVALID_CONFIG",
         2,
-        (f"topic create x --config segment.mz=1 {IN}", "segment.ms"),
-        (f"lake configure --config log.rol.ms=1 {IN}", "log.roll.ms"),
+        (f"topic create x --set segment.mz=1 {IN}", "segment.ms"),
+        (f"lake configure --set log.rol.ms=1 {IN}", "log.roll.ms"),
     ),
 ]
 WITHOUT_SPARK = [*ROOTS, *TOPICS, *FLAGS, *FILES, *SQL, *CONFIG]
@@ -499,9 +499,9 @@ BY_SPARK = [
                 "--value 'a INT, A INT'",
                 "--value 'a NOPE'",
                 "--key 'a INT' --value 'a INT'",
-                "--config compaction.strategy=column",
-                "--config compaction.strategy=column --config compaction.strategy.column=a",
-                "--config compaction.strategy=header --config compaction.header.required=true",
+                "--set compaction.strategy=column",
+                "--set compaction.strategy=column --set compaction.strategy.column=a",
+                "--set compaction.strategy=header --set compaction.header.required=true",
             )
         ],
     ),
@@ -509,9 +509,9 @@ BY_SPARK = [
         "INVALID_CONFIG",
         2,
         f"topic configure orders --value INT {IN}",
-        f"topic configure orders --config silver.buckets=2 {IN}",
-        f"topic configure orders --config compaction.strategy=column {IN}",
-        (f"lake configure --config log.cleaner.compaction.strategy=column {IN}", ""),
+        f"topic configure orders --set silver.buckets=2 {IN}",
+        f"topic configure orders --set compaction.strategy=column {IN}",
+        (f"lake configure --set log.cleaner.compaction.strategy=column {IN}", ""),
     ),
     *bad(
         "INVALID_REQUEST",

@@ -185,16 +185,16 @@ def test_job_without_root(tmp_path: Path) -> None:
 
 @pytest.mark.long
 def test_topic_lifecycle(here: Path, cli: Cli) -> None:
-    result = cli("topic create orders --key STRING --value STRING --config compaction.strategy=header --json")
+    result = cli("topic create orders --key STRING --value STRING --set compaction.strategy=header --json")
     assert (result.code, result.err) == (0, "")
     assert json.loads(result.out)["warnings"].keys() == {"compaction.strategy.header"}
     assert cli("topic create orders").code == 2
-    assert "Did you mean segment.ms?" in cli("topic create other --config segment.mz=1").err
-    assert "Warning: " in cli("topic create odd --config compaction.strategy=header").err
+    assert "Did you mean segment.ms?" in cli("topic create other --set segment.mz=1").err
+    assert "Warning: " in cli("topic create odd --set compaction.strategy=header").err
     assert cli("topic list").out == "odd\norders\n"
 
-    assert re.search(r"^log.roll.ms +5000 +lake ", cli("lake configure --config log.roll.ms=5000").out, re.MULTILINE)
-    changed = json.loads(cli("topic configure orders --config compaction.strategy=timestamp --json").out)
+    assert re.search(r"^log.roll.ms +5000 +lake ", cli("lake configure --set log.roll.ms=5000").out, re.MULTILINE)
+    changed = json.loads(cli("topic configure orders --set compaction.strategy=timestamp --json").out)
     origins = {setting["name"]: (setting["value"], setting["origin"]) for setting in changed["config"]}
     assert origins["compaction.strategy"] == ("timestamp", "topic")
     assert origins["segment.ms"] == (5000, "lake")

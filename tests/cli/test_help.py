@@ -113,7 +113,7 @@ def test_help_shows_every_flag_and_no_python_type() -> None:
 
 
 @pytest.mark.parametrize("file", ["prod.toml", "env=prod.toml", "s3://bucket/env=prod/lakelog.toml"])
-def test_config_names_a_file_or_a_setting(file: str, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_config_names_a_file_and_set_a_setting(file: str, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.chdir(tmp_path)
     Path("env=prod.toml").touch()
     by_name = dict(walk_commands(typer.main.get_group(app)))
@@ -126,7 +126,7 @@ def test_config_names_a_file_or_a_setting(file: str, tmp_path: Path, monkeypatch
         "replicate": "jdbc:postgresql://db/shop",
     }
     for name, arguments in required.items():
-        words = f"{arguments} --config a.b=1 --config {file} --set a.b=2 --config=c=./d".split()
+        words = f"{arguments} --set a.b=1 --config {file} --set a.b=2 --set=c=./d".split()
         parsed = by_name[f"lakelog {name}"].make_context(name, words).params
         assert (parsed["config"], list(parsed["setting"])) == (file, ["a.b=1", "a.b=2", "c=./d"])
 
@@ -165,7 +165,7 @@ def test_help_examples_work(cli: Cli, spark: SparkSession, tmp_path: Path, monke
         examples = re.findall(r"^  +lakelog (.+)$", cli(f"{command} --help").out.partition("Example:")[2], re.MULTILINE)
         assert examples, command
         if command == "publish":
-            assert cli("topic configure orders --config publish.table=true").code == 0
+            assert cli("topic configure orders --set publish.table=true").code == 0
         for example in examples:
             assert shlex.split(example)[: len(command.split())] == command.split()
             answer = cli(example, *(["status\n"] if command == "shell" else []))

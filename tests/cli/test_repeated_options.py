@@ -22,7 +22,7 @@ def folder(tmp_path, monkeypatch):
     [
         (f"{INIT} --key-columns=qty", "--key-columns"),
         (f"{INIT} --sync --no-sync", "--sync"),
-        (f"{INIT} --set input.hazards=warn --config input.hazards=fail", "--set input.hazards"),
+        (f"{INIT} --set input.hazards=warn --set input.hazards=fail", "--set input.hazards"),
         (f"{INIT} --source-option name=secret --source-option name=other", "--source-option name"),
         ("latest prices -n1 --limit 2", "--limit"),
         ("--root ./secret --root ./lake status", "--root"),

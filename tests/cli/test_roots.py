@@ -87,15 +87,15 @@ EARLY = [
     ("topic list --root main.sales", 2, '"spark.sql.catalog.main" = '),
     ("topic list --root 'my lake'", 2, "is not a valid root"),
     ("topic create Orders --root ./lake", 2, "is not a valid topic name"),
-    ("topic create x --config segment.mz=1 --root ./lake", 2, "Did you mean segment.ms?"),
-    ("topic create x --config log.roll.ms=1 --root ./lake", 2, "For a topic it is called segment.ms."),
-    ("topic configure orders --config segment.ms=soon --root ./lake", 2, "must be an integer"),
+    ("topic create x --set segment.mz=1 --root ./lake", 2, "Did you mean segment.ms?"),
+    ("topic create x --set log.roll.ms=1 --root ./lake", 2, "For a topic it is called segment.ms."),
+    ("topic configure orders --set segment.ms=soon --root ./lake", 2, "must be an integer"),
     (
-        "lake configure --config segment.ms=1 --root ./lake",
+        "lake configure --set segment.ms=1 --root ./lake",
         2,
         "There is no lake-wide default 'segment.ms'. Lake-wide it is called log.roll.ms.",
     ),
-    ("lake configure --config silver.buckets=2 --root ./lake", 2, "It is set per topic, at creation."),
+    ("lake configure --set silver.buckets=2 --root ./lake", 2, "It is set per topic, at creation."),
 ]
 
 

@@ -91,7 +91,7 @@ def test_report_that_cannot_be_written(stored, cli, tmp_path, monkeypatch):
 
 @pytest.mark.long
 def test_warnings_about_appended_files(expect):
-    expect(f"{CREATE} --order-by rev --config unknown.columns=add --config inferred.columns=rev")
+    expect(f"{CREATE} --order-by rev --set unknown.columns=add --set inferred.columns=rev")
     write("1.csv", "id,item,rev", "001,bolt,1", "2,nut,1")
     write("2.csv", "id,item,rev", "3,pin,1")
     expect("append t 2.csv 1.csv", "Files load in path order", "has leading zeros")
@@ -148,7 +148,7 @@ def build_change(key, fields, *, op="u", **source):
 
 @pytest.mark.long
 def test_warnings_about_debezium(expect):
-    expect(f"{CREATE} --config compaction.strategy=header --config compaction.strategy.header=source.position")
+    expect(f"{CREATE} --set compaction.strategy=header --set compaction.strategy.header=source.position")
     write(
         "1.ndjson",
         build_change(1, {"item": "none", "rev": 1}, pos=100),
@@ -163,7 +163,7 @@ def test_warnings_about_debezium(expect):
 
 @pytest.mark.long
 def test_warnings_about_maxwell_and_mongodb(expect):
-    expect(f"{CREATE} --config compaction.strategy=header --config compaction.strategy.header=source.position")
+    expect(f"{CREATE} --set compaction.strategy=header --set compaction.strategy.header=source.position")
     insert = {"database": "shop", "table": "t", "type": "insert", "data": {"id": 1, "item": "bolt", "rev": 1}}
     expect(f"append t {write('1.ndjson', insert | {'position': 'binlog.000001:100'})} --decode maxwell")
     write("2.ndjson", insert | {"position": "binlog.000001:200"})

@@ -117,7 +117,7 @@ def test_spark_retries_after_losing_to_delta_rs(site: Site, orders: Topic) -> No
         ),
         re.compile(r"lake/_lakelog/runs/_delta_log/\d+\.json"),
     )
-    site.driver("lake configure --config log.roll.ms=60000")
+    site.driver("lake configure --set log.roll.ms=60000")
 
     assert statuses == [412]
     assert Table(runs).properties["lakelog.log.roll.ms"] == "60000"

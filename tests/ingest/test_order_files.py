@@ -83,7 +83,7 @@ def test_options_reach_the_reader_from_every_entry_point(lake, cli, tmp_path, mo
         "--skip-lines 1 --decimal-comma --thousands-separator . --date-format dd/MM/yyyy"
         " --timestamp-format 'dd/MM/yyyy HH:mm:ss'"
     )
-    created = cli(f"topic create t --like in/a.csv --key-columns order_id --config input.hazards=fail --yes {flags}")
+    created = cli(f"topic create t --like in/a.csv --key-columns order_id --set input.hazards=fail --yes {flags}")
     assert created.code == 0 and "Detected the CSV delimiter ';'." in created.err, created.err
     rejected = cli(f"append t 10.csv 9.csv {flags}")
     assert rejected.code == 2 and "--file-order 'given'" in rejected.err, rejected.err

@@ -17,7 +17,6 @@ TERMINAL_OPTIONS = {"--json", "--yes", "-y", "--debug"}
 COMMAND_ONLY = {
     "run": {"--from", "--quiet", "-q"},
     "append": {"--bulk", "--chunk", "--epoch", "--expected-offset", "--problems"},
-    "merge": {"--no-rebuild"},
     "check": {"--init", "--folder"},
     "doctor": {"--spark"},
 }

@@ -170,13 +170,6 @@ def test_import_of_cleaned_log_verifies(lake: Lake, tmp_path: Path) -> None:
     states = [read_log_end(handle.log).tails[0].state for handle in (topic, imported)]
     assert [state.cleaned for state in states] == [states[0].cleaned] * 2
 
-    # Older exports have no cleaned offset.
-    metadata = json.loads((tmp_path / "out" / manifest.NAME).read_text())
-    for name in ("cleaned", "forgotten"):
-        del metadata["states"]["0"][name]
-    (tmp_path / "out" / manifest.NAME).write_text(json.dumps(metadata))
-    assert lake.import_topic(tmp_path / "out", name="older").verify().problems == []
-
 
 @pytest.mark.long
 def test_import_keeps_versions_of_deleted_keys(lake: Lake, clock: Clock, tmp_path: Path) -> None:

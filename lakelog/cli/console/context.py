@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import inspect
-import os
 import re
 import sys
 from collections.abc import Callable, Sequence
@@ -71,8 +70,6 @@ Inputs = dict[str, Any]
 COMMON_OPTIONS: dict[str, Any] = {"root": Root, "config": Config, "json": Json, "yes": Yes, "debug": Debug}
 # The entry of a context's ``meta`` that tells -h from --help, which are one option to the parser.
 SHORT_HELP = "lakelog.short_help"
-ASSIGNMENT = re.compile(r"[^/=]*=")
-BARE_NAME = re.compile(r"[\w.]+")
 # Matches a leading SQL comment, but not an option (--name or --name=value) or a bare --.
 LEADING_SQL_COMMENT = re.compile(r"--(?![A-Za-z][\w-]*(?:=|\Z)|\Z)")
 
@@ -186,10 +183,7 @@ def _translate_spark_error(error: Exception, topic: object) -> LakelogError | No
 
 
 class Command(TyperCommand):
-    """A command with grouped help, of which ``-h`` shows the first group.
-
-    If it has ``--set``, it also takes the older spelling ``--config NAME=VALUE``.
-    """
+    """A command with grouped help, of which ``-h`` shows the first group."""
 
     def format_help(self, ctx: Any, formatter: Any) -> None:
         """Write the whole help, or for ``-h`` the summary, the example and the main options."""
@@ -216,22 +210,10 @@ class Command(TyperCommand):
         write_parameters(self.get_params(ctx), formatter)
 
     def parse_args(self, ctx: Any, args: list[str]) -> list[str]:
-        """Turn each ``--config`` that gives a setting into ``--set``, warn of repeated options, and parse as usual."""
-        if any("--set" in parameter.opts for parameter in self.params):
-            args = list(map(_respell_setting, args, [*args[1:], ""]))
+        """Warn of repeated options, and parse as usual."""
         ctx.meta[SHORT_HELP] = "-h" in args and "--help" not in args
         warn_of_repeated(list_given(self.params, args))
         return super().parse_args(ctx, args)
-
-
-def _respell_setting(argument: str, following: str) -> str:
-    flag, equals, attached = argument.partition("=")
-    value = attached if equals else following
-    # A bare name is a setting that lacks its value.
-    names_setting = ASSIGNMENT.match(value) or (BARE_NAME.fullmatch(value) and not value.endswith(".toml"))
-    # A path such as env=prod/lakelog.toml looks like a setting too.
-    is_setting = flag == "--config" and names_setting and not os.path.isfile(value)
-    return f"--set{equals}{attached}" if is_setting else argument
 
 
 class SqlCommand(Command):

@@ -91,7 +91,7 @@ class MergeFlags(Flags):
     """The options of ``merge``."""
 
     max_records: int | None = flag(None, "Record limit, rounded up to whole batches.", minimum=1)
-    rebuild: bool = flag(False, "Rebuild from the whole log; needed after changing the ordering rule.", negatable=True)
+    rebuild: bool = flag(False, "Rebuild from the whole log; needed after changing the ordering rule.")
     expected_version: int | None = flag(None, "Fail unless the latest table is at this version.", minimum=0)
     accept: str | None = flag(None, "Accept the changes that this quality run rejected.", metavar="RUN")
     reason: str | None = flag(None, "The reason to record for --accept.")

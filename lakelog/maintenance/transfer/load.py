@@ -143,12 +143,12 @@ def _build_partition_state(
 ) -> PartitionState:
     """Build a partition's state, with the log starting at the snapshot's end.
 
-    The entire log counts as cleaned if keys were erased (``holes``), or if an older export has no ``cleaned`` offset.
+    The entire log counts as cleaned if keys were erased (``holes``).
     """
     number: Callable[[str], int] = lambda name: int(str(exported[name]))  # noqa: E731
     epochs = tuple((int(pair[0]), int(pair[1])) for pair in list(exported["epochs"]))  # type: ignore[call-overload]
     deletes_from = max(number("deletes_from"), start)
-    cleaned = number("cleaned") if "cleaned" in exported and not holes else number("end")
+    cleaned = number("end" if holes else "cleaned")
     return PartitionState(
         partition,
         1,

@@ -126,7 +126,7 @@ def test_topic_from_messages_follows_a_directory(lake, cli, tmp_path):
         f'root = "{lake.root}"\n[[topics.t.sources]]\ndirectory = "in"\ndecode = "debezium"\nwhere = "id < 5"\n'
     )
     like = f"--like {tmp_path}/in/1.txt --decode debezium --key-columns id"
-    created = cli(f"--config {config} topic create t {like} --config unknown.columns=add --yes")
+    created = cli(f"--config {config} topic create t {like} --set unknown.columns=add --yes")
     assert created.code == 0, created.err
     run = cli(f"--config {config} run t")
     assert run.code == 0 and "colour string" in run.err, run

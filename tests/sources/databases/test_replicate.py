@@ -132,7 +132,7 @@ def test_guards_and_their_advice(postgres, cli, here):
         INSERT INTO a SELECT i, 1 FROM generate_series(1, 1500) i; INSERT INTO mine VALUES (1, 1);
         """
     )
-    run(cli, "--root ./lake topic create mine --key 'id INT' --value 'n INT' --config publish.table=true")
+    run(cli, "--root ./lake topic create mine --key 'id INT' --value 'n INT' --set publish.table=true")
     result = run(cli, f"replicate {postgres.url} {LOGIN} --exclude none --include '*' --include b")
     assert "The topic mine already exists" in result.err and "No table matches b" in result.err
     run(cli, result.err.split("run `lakelog ")[1].split("`")[0])

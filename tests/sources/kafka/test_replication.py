@@ -120,8 +120,8 @@ def run_workload(database, rng, transactions, *, labels=False):
 def test_latest_tables_equal_postgresql(spark, cli, tmp_path, monkeypatch):
     rng = random.Random(int(os.environ.get("LAKELOG_TEST_SEED", "1")))
     *set_up, run = [line.removeprefix("lakelog ") for line in "".join(read_guide("sh")).splitlines()]
-    ordering = " ".join(f"--config {name}={value}" for name, value in POSITION_ORDERING.items())
-    create = f"topic create orders --key 'id BIGINT' --value '{VALUE}' {ordering} --config unknown.columns=add"
+    ordering = " ".join(f"--set {name}={value}" for name, value in POSITION_ORDERING.items())
+    create = f"topic create orders --key 'id BIGINT' --value '{VALUE}' {ordering} --set unknown.columns=add"
     create_stock = f"topic create stock --key 'code STRING' --value 'id BIGINT, units INT' {ordering}"
 
     with PostgreSQL() as database, Registry(tmp_path / "registry") as registry, running(tmp_path / "kafka") as broker:
