@@ -78,6 +78,4 @@ def _goes_with(choices: Choices, name: str, value: object) -> bool:
         return choices.delete_when is None
     if name == "file_order" and value == name_order.ARRIVAL:
         return choices.order_by in (None, NONE) and not choices.sync
-    if name == "file_order" and value == name_order.NAME:
-        return choices.order_by != NONE or bool(choices.sync)
     return (name, value) != ("file_order", name_order.AUTO)

@@ -138,8 +138,6 @@ def test_a_corrupt_archive_is_not_sampled(init, cli, name):
     assert cli("init orders ./in --dry-run").code == 2
 
 
-@pytest.mark.parametrize(
-    ("name", "options", "order"), [("d1", "", "auto"), ("2026-01-01", "", "name"), ("d1", "--order-by none", "arrival")]
-)
-def test_changes_without_an_ordering_column_get_a_file_order(init, name, options, order):
-    assert init({f"{name}.csv": ORDERS}, options)["sources"][0]["file_order"] == order
+@pytest.mark.parametrize(("options", "order"), [("", None), ("--order-by none", None), ("--file-order name", "name")])
+def test_only_a_given_file_order_is_stored(init, options, order):
+    assert init({"2026-01-01.csv": ORDERS}, options)["sources"][0].get("file_order") == order

@@ -30,6 +30,7 @@ from lakelog.metadata.log_rows import any_of
 from lakelog.metadata.tail import LogEnd
 from lakelog.model import derived
 from lakelog.model.derived import records_times
+from lakelog.model.equality import build_comparable_sql
 from lakelog.model.hazards import Hazard
 from lakelog.model.input_settings import LATE_FILE
 from lakelog.model.loads import OffsetRange
@@ -309,22 +310,27 @@ def _decide_fates(
         F.col("tombstone").alias("deletes"),
         log.rule.version().alias("own_version"),
         _wins_by_arrival(log).alias("by_arrival"),
+        _select_row(log).alias("own_row"),
     )
     candidates, is_complete = _read_candidates(log, correction, collect_keys(log, records), current, end)
     version = F.col("version")
     own_version = F.col("own_version")
     is_later = F.col("is_later")
-    # A later record with a higher version wins anyway, unless it is a delete that has been forgotten.
     ties = F.col("by_arrival") | version.eqNullSafe(own_version)
     is_higher = is_higher_version(version, own_version)
-    hides = log.rule.is_barrier(version) | (F.col("tombstone") & is_higher)
     is_partial = F.col("columns").isNotNull()
+    hides = log.rule.is_barrier(version)
+    # A late file keeps the records that lose by their versions, because the history and reverts need them.
+    outdates = is_higher & F.lit(correction.placement is None)
     summary = (
         own.join(candidates, KEY, "left")
         .groupBy("row_order", "deletes")
         .agg(
-            F.count_if(is_later & ~is_partial & (ties | hides)).alias("replacing"),
-            F.count_if(is_later & is_partial & (ties | is_higher)).alias("updates"),
+            F.count_if(is_later & ~is_partial & (ties | hides | (F.col("tombstone") & outdates))).alias("replacing"),
+            F.count_if(is_later & F.col("tombstone") & is_higher).alias("higher_deletes"),
+            F.count_if("is_current").alias("stored"),
+            F.count_if(F.col("is_current") & F.col("row").eqNullSafe(F.col("own_row"))).alias("equal"),
+            F.count_if(is_later & is_partial & (ties | outdates)).alias("updates"),
             F.array_distinct(F.flatten(F.collect_list(F.when(is_later, F.col("columns"))))).alias("overridden"),
             F.count_if(
                 F.col("is_current")
@@ -339,12 +345,22 @@ def _decide_fates(
         end.tails[index].state.deletes_from > start for index, start in correction.starts.items()
     )
     can_narrow = ~F.col("deletes") & F.lit(is_complete and not log.rule.versioned)
+    # A delete with a higher version wins anyway, unless the latest table has forgotten it.
+    is_replaced = F.expr("replacing > 0 OR (higher_deletes > 0 AND stored = 0)")
     fate = (
-        F.when(F.expr("replacing > 0") | (F.expr("outranked = 0") & F.lit(correction.has_later_dump)), SUPERSEDED)
+        F.when(is_replaced | (F.expr("outranked = 0") & F.lit(correction.has_later_dump)), SUPERSEDED)
         .when(F.expr("updates > 0"), F.when(can_narrow, NARROWED).otherwise(BLENDED))
         .when(F.expr("known = 0 AND NOT deletes") & F.lit(may_lack_deletes), UNCERTAIN)
     )
+    if correction.placement and not (correction.placement.is_certain and correction.is_known):
+        # Wherever it belongs, a record that equals its key's row changes nothing.
+        summary = summary.filter("equal = 0")
     return summary.select("row_order", fate.alias("fate"), "overridden").filter("fate IS NOT NULL")
+
+
+def _select_row(log: TopicLog) -> Column:
+    """Select what a record publishes, in a form that can be compared. That is NULL for a delete."""
+    return F.when(~F.col("tombstone"), F.struct(F.expr(build_comparable_sql("value", log.types.value)).alias("value")))
 
 
 def _wins_by_arrival(log: TopicLog) -> Column:
@@ -369,6 +385,7 @@ def _read_candidates(
             derived.read_partial()["columns"].alias("columns"),
             correction.is_later().alias("is_later"),
             F.lit(is_current).alias("is_current"),
+            *([_select_row(log).alias("row")] if is_current else []),
         )
 
     stored = project(current.look_up(keys), F.col("version"), is_current=True)
@@ -377,7 +394,7 @@ def _read_candidates(
     compacted = [part for part in correction.later if is_compacted(end, part)]
     evidence, missing = recover(log, end, Evidence(None, correction.starts, compacted=compacted), compacted)
     records = project(keys.scan(evidence.read_records(log, end)), log.rule.version(), is_current=False)
-    return stored.unionAll(records.filter("is_later")), not missing
+    return stored.unionByName(records.filter("is_later"), allowMissingColumns=True), not missing
 
 
 def _require_unambiguous(log: TopicLog, correction: FileCorrection, counts: Mapping[str, int], epoch: int) -> None:

@@ -13,7 +13,7 @@ from lakelog.model.hints import cli_hint, command_hint, locate_source_option, sp
 from lakelog.model.input_settings import ALLOWED_HAZARDS, COPIED_FILE, EMPTY_DUMP, LATE_FILE
 from lakelog.model.text import choose_hint, choose_source_hint, format_count
 from lakelog.sources.files.listing import File
-from lakelog.sources.files.name_order import ARRIVAL, AUTO, MODIFIED, NAME
+from lakelog.sources.files.name_order import ARRIVAL, MODIFIED, NAME
 from lakelog.sources.files.settings import DirectorySettings
 
 
@@ -108,14 +108,6 @@ def describe_late_changes(name: str, newer: str, *, is_certain: bool) -> Hazard:
     return Hazard(f"{problem} {remedy}", kind=LATE_FILE)
 
 
-def describe_arrival(name: str, doubt: str) -> str:
-    """Warn of a file that seems old, but loads in the order of arrival because its source has no ``file_order``."""
-    return (
-        f"{name} {doubt}, so it may have replaced later changes of its keys. To check the order of files and skip"
-        f" copies, set {_locate_order(AUTO)}. {_advise_arrival()}"
-    )
-
-
 def describe_overtaken(name: str, newer: str) -> str:
     """Warn of a file that is older by its name, but loads as the newest because its source orders files by arrival."""
     where = choose_source_hint(
@@ -136,20 +128,22 @@ def describe_edit(name: str, newer: str) -> str:
     )
 
 
-def describe_doubtful_order(name: str, other: str) -> str:
-    """Warn of a file that follows another only in the alphabet."""
-    return (
-        f"{name} was loaded after {other} because of its name, but was modified earlier. If {other} is newer, append"
-        f" it again. To load files in the order in which they were written, set {_locate_order(MODIFIED)}."
+def describe_doubtful_order(name: str, other: str) -> Hazard:
+    """Describe the hazard of a file that follows another only in the alphabet."""
+    return Hazard(
+        f"{name} follows {other} by its name, but was modified earlier, and replaces changes of that file.",
+        kind=LATE_FILE,
+        fix=f"To load files in the order in which they were written, set {_locate_order(MODIFIED)}.",
     )
 
 
-def describe_mistyped_date(name: str, *, is_placed: bool) -> str:
-    """Warn of a date in the future. ``is_placed`` means that the file's modification time counted instead."""
-    problem = f"{name} is dated long after it was written"
-    if is_placed:
-        return f"{problem}, so its modification time decided its place. If it replaced newer rows, revert it."
-    return f"{problem}. To place such a file by its modification time, set {_locate_order(AUTO)}."
+def describe_mistyped_date(name: str) -> Hazard:
+    """Describe the hazard of a date in the future."""
+    return Hazard(
+        f"{name} is dated long after it was written, so it is unknown whether it is newer than the rows it replaces.",
+        kind=LATE_FILE,
+        fix=f"Correct its name. To order all files by their modification times, set {_locate_order(MODIFIED)}.",
+    )
 
 
 def advise_on_mass_deletes(topic: str, allowed_hazards: Sequence[str], *, is_empty: bool) -> str:

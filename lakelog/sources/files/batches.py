@@ -60,7 +60,7 @@ def group_loads(
 ) -> Iterator[list[Load]]:
     """Group consecutive files that are read in the same way, fingerprinting each as its batch is built.
 
-    A file goes alone if it is a dump, out of order or unreadable, or if its name is not new.
+    A file goes alone if it is a dump or unreadable, if its place is in doubt, or if its name is not new.
     """
     if source.sync or len(loads) < 2:
         yield from ([load] for load in loads)
@@ -77,6 +77,8 @@ def group_loads(
             contents.read_ahead([later.delivery.files[0] for later in loads[index : index + READ_AHEAD_FILES]])
         file = load.delivery.files[0]
         key = _find_batch_key(file, options, settings, contents) if load.is_ordinary else None
+        if key is not None and load.placement:
+            key = (key, load.placement.later)
         if key is not None and (unpacked := contents.hash_unpacked(file)):
             file = file._replace(size=unpacked.size)
         if batch and (key is None or key != batch_key or not limit.admits(files, file)):

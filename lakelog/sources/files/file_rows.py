@@ -37,6 +37,8 @@ class FileRows(NamedTuple):
         is_partial: The file may have more rows.
         csv_layout: How a CSV file is written.
         written_names: The names of the rows' own columns, before they were cleaned.
+        share: For Parquet, the share of its rows that was read.
+        text_bytes: For text, the uncompressed bytes that were read.
     """
 
     form: str
@@ -46,6 +48,8 @@ class FileRows(NamedTuple):
     is_partial: bool = False
     csv_layout: CsvLayout | None = None
     written_names: Sequence[str] = ()
+    share: float | None = None
+    text_bytes: int = 0
 
     @property
     def names(self) -> list[str]:
@@ -116,7 +120,7 @@ def read_rows(
             f"{file.path} {describe_read_error(error)}.", effect=NOTHING_WRITTEN, file=file.path
         ) from error
     folders = parse_folders(file.name.split("/")[:-1])
-    found = found._replace(written_names=sorted(set().union(*found.rows)))
+    found = found._replace(written_names=sorted(set().union(*found.rows)), text_bytes=max_bytes - bounds.size)
     names = {name: clean_name(name) for name in (*folders, *found.written_names)}
     if not folders and all(name == cleaned for name, cleaned in names.items()):
         return found
@@ -174,4 +178,5 @@ def _read_parquet(data: Any, limit: _Limit) -> FileRows:
             if not types.is_nested(column.type):
                 columns[name] = (column.cast("string") if types.is_temporal(column.type) else column).to_pylist()
     rows = [dict(zip(columns, row, strict=True)) for row in zip(*columns.values(), strict=True)]
-    return FileRows("parquet", schema, rows, is_partial=count < file.metadata.num_rows)
+    total = file.metadata.num_rows
+    return FileRows("parquet", schema, rows, is_partial=count < total, share=count / max(total, 1))

@@ -12,7 +12,7 @@ from lakelog.model.toml_tables import NonEmpty
 class FolderOptions:
     """Which files of a directory to load, and in which order."""
 
-    # With None, a run warns if the first files look like dumps.
+    # With None, a file that looks like a dump and lacks live keys is a hazard.
     sync: bool | None = option(None, "Each file is a full dump, so the rows that it lacks are deleted.", negatable=True)
     # A pattern with a slash matches relative paths.
     pattern: str = option("*", "Load only files whose names match, such as '*.csv'.", metavar="PATTERN")
@@ -26,8 +26,7 @@ class FolderOptions:
         toml=(list, NonEmpty),
         adjustable=True,
     )
-    # With auto, the names decide, and a file that arrives out of order is a hazard. None is the same, except that
-    # changes without an ordering column load in the order of their arrival, with a warning.
+    # None is auto: dates in the names decide, and a weaker sign that a file is late is a hazard.
     file_order: str | None = option(
         None,
         "What makes a file newer: auto, name, year_first, month_first, day_first, modified or arrival.",

@@ -41,8 +41,9 @@ class Load:
 
     @property
     def is_ordinary(self) -> bool:
-        """Whether it is simply the next file, and so can share an append."""
-        return self == Load(self.delivery)
+        """Whether it is simply the next file of its place, and so can share an append with others of that place."""
+        is_placed = self.placement is None or self.placement.is_certain
+        return is_placed and self == Load(self.delivery, placement=self.placement)
 
 
 @dataclass
@@ -57,7 +58,7 @@ class Plan:
         passed_over: The names of files that are empty or still being written.
         waiting: Why each incomplete dump does not load yet.
         skipped: Why each other file does not load.
-        warnings: Doubts about the place of a delivery that loads anyway, by its name.
+        warnings: A notice for each delivery that is older by its name, but wins by the declared order of arrival.
     """
 
     loads: list[Load] = field(default_factory=list)

@@ -123,6 +123,6 @@ class PlannedTopic:
         self._record(entries, is_empty=not rows)
 
     def _stop(self, load, problem):
-        error = InvalidRequest(problem)
+        error = InvalidRequest(problem, fix=getattr(problem, "fix", ""))
         bad_files.explain_stop(error, "t", self.source, load.delivery, waiting=1)
         raise error

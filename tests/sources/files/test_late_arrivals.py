@@ -1,4 +1,4 @@
-"""Under ``file_order = "arrival"``, which ``--order-by none`` sets, an older file still wins, but with a warning."""
+"""Under ``file_order = "arrival"``, an older file still wins, but with a warning."""
 
 import re
 from dataclasses import replace
@@ -77,7 +77,7 @@ def test_the_advice_corrects_the_published_table(spark, cli, tmp_path, monkeypat
         return dict(rows), " ".join((result.out + result.err).split())
 
     Path("in/2026-01-03.csv").write_text("id,qty\n1,3\n")
-    run(init)
+    run(f"{init} --file-order arrival")
     Path("in/2026-01-02.csv").write_text("id,qty\n1,2\n2,2\n")
     rows, output = run()
     assert rows == {1: 2, 2: 2} and "2026-01-02.csv arrived after 2026-01-03.csv" in output

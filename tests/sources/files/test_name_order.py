@@ -57,42 +57,56 @@ def test_an_undated_file_goes_first_only_if_it_is_much_older(age, qty):
 
 
 def write_all(topic, names):
-    """Write files whose quantities count up from 0, and return the plan's warnings."""
-    for qty, name in enumerate(names.split()):
-        topic.folder.write(f"{name}.csv", b"id,qty\n1,%d\n" % qty)
-    return topic.plan().warnings
+    """Write files whose quantities count up from 0, and run."""
+    return deliver(topic, *(f"{name}.csv:{qty}" for qty, name in enumerate(names.split())))
 
 
+@pytest.mark.parametrize("settings", [{}, {"file_order": "name"}])
 @pytest.mark.parametrize("names", ["311225 010126", "x_123125 x_010126", "x_v2 x_final", "tue fri", "x_jan x_feb"])
-def test_changes_whose_doubtful_names_contradict_the_times(names):
+def test_changes_whose_doubtful_names_contradict_the_times(names, settings):
     older, newer = names.split()
-    topic = create()
-    assert 'file_order = "modified"' in deliver(topic, f"{older}.csv:1", f"{newer}.csv:2")
+    topic = create(**settings)
+    assert f"{older}.csv follows {newer}.csv by its name" in write_all(topic, names)
     topic.settings["file_order"] = "modified"
-    assert deliver(topic) == 2
-    assert list(write_all(create(file_order="name"), names)) == [f"{older}.csv"]
-    assert write_all(create(), f"{newer} {older}") == {}
+    assert deliver(topic) == 1
+    assert write_all(create(**settings), f"{newer} {older}") == 1
+
+
+def test_a_doubtful_order_of_files_with_different_keys_is_no_hazard():
+    topic = create()
+    topic.folder.write("x_v2.csv", b"id,qty\n2,2\n")
+    assert (deliver(topic, "x_final.csv:1"), topic.rows) == (1, {1: 1, 2: 2})
 
 
 @pytest.mark.parametrize("names", ["south north", "260101 251231", "x_v2 x_v1", "e_834120 e_102330", "b_v2 a_final"])
 def test_other_changes_may_be_written_in_any_order(names):
-    assert write_all(create(), names) == {}
+    assert write_all(create(), names) == 0
 
 
-@pytest.mark.parametrize("settings", [{"sync": True}, {"file_order": "name"}, {}])
-def test_a_mistyped_year_among_new_files(settings):
+@pytest.mark.parametrize("settings", [{"file_order": "name"}, {}])
+def test_a_mistyped_year_stops_before_it_replaces_rows(settings):
     topic = create(**settings)
-    assert list(write_all(topic, "2026-01-01 2062-01-02 2026-01-03")) == ["2062-01-02.csv"]
+    assert "2062-01-02.csv is dated long after it was written" in write_all(topic, "2026-01-01 2062-01-02 2026-01-03")
+    assert topic.rows == {1: 0}
+    topic.settings["file_order"] = "modified"
     assert [deliver(topic), deliver(topic, "2026-01-04.csv:4")] == [2, 4]
 
 
-@pytest.mark.parametrize(
-    ("names", "doubted"),
-    [("d2", "d2"), ("again", "again"), ("12-31-2025 01-01-2026", "12-31-2025"), ("x_v2 x_final", "x_v2")],
-)
-def test_changes_without_a_file_order_load_by_arrival_and_name_with_a_warning(names, doubted):
+def test_a_mistyped_dump_stops_until_a_later_one_arrives():
+    topic = create(sync=True)
+    assert "2062-01-02.csv is dated long after it was written" in write_all(topic, "2026-01-01 2062-01-02")
+    assert [topic.rows[1], deliver(topic, "2026-01-03.csv:3")] == [0, 3]
+
+
+@pytest.mark.parametrize(("late", "qty"), [("2026-01-02.csv:2", 3), ("again.csv:1", 3), ("2026-01-04.csv:4", 4)])
+def test_dates_order_changes_without_a_file_order(late, qty):
     topic = create()
     del topic.settings["file_order"]
-    assert deliver(topic, "d1.csv:0", "d3.csv:3") == 3
-    assert "set file_order" in write_all(topic, names)[f"{doubted}.csv"]
-    assert deliver(topic) == 0
+    assert [deliver(topic, "2026-01-01.csv:1", "2026-01-03.csv:3"), deliver(topic, late)] == [3, qty]
+
+
+def test_a_late_number_is_a_hazard_without_a_file_order():
+    topic = create()
+    del topic.settings["file_order"]
+    deliver(topic, "d1.csv:1", "d3.csv:3")
+    assert ('file_order = "name"' in deliver(topic, "d2.csv:2"), topic.rows) == (True, {1: 3})

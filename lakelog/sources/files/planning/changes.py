@@ -2,15 +2,15 @@
 
 from __future__ import annotations
 
-import itertools
 import posixpath
 from collections.abc import Sequence
 from dataclasses import replace
 
 from lakelog.log.ledger import LedgerEntry, Placement
-from lakelog.sources.files import advice, copies
+from lakelog.log.stored_rows import build_entry_key
+from lakelog.sources.files import advice
 from lakelog.sources.files.deliveries import Delivery
-from lakelog.sources.files.name_order import AUTO, MODIFIED, get_stem
+from lakelog.sources.files.name_order import MODIFIED, get_stem
 from lakelog.sources.files.plan import Load
 from lakelog.sources.files.planning.planner import Planner, is_clearly_before
 from lakelog.sources.files.planning.policy import Policy
@@ -29,20 +29,20 @@ class ChangePlanner(Planner):
         return any(posixpath.basename(other.name).startswith(stem) for other in others)
 
     def _check_order(self, deliveries: Sequence[Delivery]) -> None:
-        """Ask if doubtful names of changes contradict the modification times, or warn if the order is settled."""
-        if not self.policy.needs_order:
+        """Find the files whose names contradict their modification times. They stop if they overwrite another's key."""
+        if self.policy is not Policy.STRICT:
             return
         times = {delivery.name: delivery.modified for delivery in deliveries}
+        keys = {name: build_entry_key(name, self.plan.revisions.get(name, 0)) for name in times}
         for first, second in self.order.list_doubtful_pairs(times):
             if is_clearly_before(times[second], times[first]):
-                if self.source.file_order == AUTO:
-                    raise advice.build_order_error(first, second, ())
-                self.plan.warnings[second] = advice.describe_doubtful_order(second, first)
-        if self.policy is Policy.LENIENT:
-            likely = {name: index for index, name in enumerate(self.order.sort(times))}
-            for first, second in itertools.pairwise(itertools.filterfalse(self._find_previous, times)):
-                if likely[second] < likely[first]:
-                    self.plan.warnings[second] = advice.describe_arrival(second, f"seems older than {first}")
+                hazard = advice.describe_doubtful_order(second, first)
+                self.doubts[second] = Placement((keys[first],), hazard, is_certain=False)
+        earlier = [entry.key for entry in self.in_force]
+        for name, key in keys.items():
+            if name in self.mistyped and earlier:
+                self.doubts[name] = Placement(tuple(earlier), advice.describe_mistyped_date(name), is_certain=False)
+            earlier.append(key)
 
     def _place(self, delivery: Delivery) -> Load:
         """Place a file as a correction, a rewrite, a retry or a new file, by the ledger's entry for its name."""
@@ -63,27 +63,28 @@ class ChangePlanner(Planner):
         name = delivery.files[0].name
         if successors := self._list_successors(name):
             return self._insert_before(delivery, successors, is_certain=True)
-        if not self.policy.needs_order:
+        if self.policy is Policy.ARRIVAL:
             return Load(delivery)
-        later = self._list_newer(name)
-        match = None if later else self.matches.get(name)
-        if self.policy is Policy.LENIENT:
-            self._warn_of_arrival(name, later, match)
-            return Load(delivery)
+        if later := self._list_newer(name):
+            is_dated = all(self.order.get_day(other) for other in (name, *(entry.delivery for entry in later)))
+            return self._insert_before(delivery, later, is_certain=is_dated)
+        match = self.matches.get(name)
         if match and match.original.taken_ms and not match.original.is_empty:
             keys = tuple(other.key for other in self._list_loaded_after(match.original))
             doubt = advice.describe_equal_changes(name, match.original.name)
-            return Load(delivery, placement=Placement(keys, doubt, is_certain=False) if keys else None)
-        return self._put_before(delivery, later, is_certain=False)
+            # Rows that repeat their versions too are a redelivery.
+            placement = Placement(keys, doubt, is_certain=self.policy is Policy.VERSIONS)
+            return Load(delivery, placement=placement if keys else None)
+        return Load(delivery, placement=self.doubts.get(name))
 
     def _list_successors(self, name: str) -> list[LedgerEntry]:
         """If a restore removed a file of this name, list the newer files that were loaded after it."""
-        if self.policy is Policy.VERSIONS or self.source.is_change_stream:
+        if self.source.is_change_stream:
             return []
         newer = self._list_newer(name)
         if not newer or (taken_ms := self.read_withdrawn().get(name)) is None:
             return []
-        if self.policy is Policy.STRICT:
+        if self.policy is not Policy.ARRIVAL:
             return newer
         return [entry for entry in newer if entry.taken_ms >= taken_ms]
 
@@ -134,16 +135,7 @@ class ChangePlanner(Planner):
     def _insert_before(self, delivery: Delivery, later: Sequence[LedgerEntry], *, is_certain: bool) -> Load:
         if not later:
             return Load(delivery)
-        is_certain = is_certain or self.source.stated_order is not None
+        is_certain = is_certain or self.source.stated_order is not None or self.policy is Policy.VERSIONS
         later = sorted(later, key=lambda entry: self.rank[entry.delivery])
         hazard = advice.describe_late_changes(delivery.name, later[0].name, is_certain=is_certain)
         return Load(delivery, placement=Placement(tuple(entry.key for entry in later), hazard, is_certain))
-
-    def _warn_of_arrival(self, name: str, later: Sequence[LedgerEntry], match: copies.Match | None) -> None:
-        """Warn that a file may overwrite newer changes, because it is late or repeats an earlier file."""
-        if later:
-            self.plan.warnings[name] = advice.describe_arrival(name, f"arrived after {later[0].name}")
-        elif match and not match.original.is_empty:
-            is_overtaken = match.original.taken_ms and self._list_loaded_after(match.original)
-            if is_overtaken or match.verdict == copies.RESENT:
-                self.plan.warnings[name] = advice.describe_arrival(name, f"has the content of {match.original.name}")

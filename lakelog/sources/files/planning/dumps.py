@@ -99,6 +99,9 @@ class DumpPlanner(Planner):
 
     def _check_order(self, deliveries: Sequence[Delivery]) -> None:
         """Ask if the last dump is only last in the alphabet, as tuesday.csv is beside a newer friday.csv."""
+        # Only the last dump decides the rows.
+        if deliveries and (name := deliveries[-1].name) in self.mistyped:
+            self.hazards[name] = advice.describe_mistyped_date(name)
         if self.source.stated_order:
             return
         for dump in deliveries[:-1]:

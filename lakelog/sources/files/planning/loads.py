@@ -34,7 +34,7 @@ def plan_loads(
     """Compare a listing with the ledger.
 
     Args:
-        has_versions: The topic's rows say which change is the newest, so a late file does no harm.
+        has_versions: The topic's rows say which change is the newest, so the order of files only breaks ties.
         settings: A digest of how files are read. A file that was set aside under another one is tried again.
         find_copies: Read new files to recognize their content. Otherwise a copy counts as a load.
         read_withdrawn: Returns when each file that a restore removed was first loaded. Called only for a late file.

@@ -9,8 +9,8 @@ from abc import ABC, abstractmethod
 from collections.abc import Callable, Mapping, Sequence
 from dataclasses import replace
 
-from lakelog.ingest.files.file_order import sort_paths
-from lakelog.log.ledger import LedgerEntry
+from lakelog.log.ledger import LedgerEntry, Placement
+from lakelog.model.hazards import Hazard
 from lakelog.model.records import as_datetime
 from lakelog.sources.files import advice, copies
 from lakelog.sources.files.contents import Contents
@@ -54,13 +54,16 @@ class Planner(ABC):
         # The ledger's times outlast a copy of the folder.
         times = {entry.delivery: entry.modified for entry in history} | {item.name: item.modified for item in new}
         self.order = NameOrder(times, source.stated_order)
-        names = sort_paths(times) if self.policy is Policy.LENIENT else source.sort(times, self.order)
-        self.rank = {name: index for index, name in enumerate(names)}
-        self.mistyped = self.order.find_mistyped() if self.policy.needs_order else set()
+        self.rank = {name: index for index, name in enumerate(source.sort(times, self.order))}
+        self.mistyped = self.order.find_mistyped() if self.policy is Policy.STRICT else set()
         self.history = sorted(history, key=lambda entry: (entry.taken_ms, entry.revision, self.rank[entry.delivery]))
         self.in_force = [entry for entry in self.history if not entry.skipped and not entry.reverted]
         self.is_before_any = self.order.compare_with([entry.delivery for entry in self.in_force])
         self.matches: dict[str, copies.Match] = {}
+        # The other place that a delivery may have, by its name.
+        self.doubts: dict[str, Placement] = {}
+        # Why loading a delivery is probably wrong in any place, by its name.
+        self.hazards: dict[str, Hazard] = {}
 
     def add_loads(self, inventory: Inventory, *, find_copies: bool) -> None:
         """Add a load to the plan for each new delivery that is not outdated, incomplete or a copy."""
@@ -80,9 +83,11 @@ class Planner(ABC):
             ready = self._drop_copies(ready)
         ready = self._sort(ready)
         if find_copies:
-            self._warn_of_mistyped_dates(ready)
             self._check_order(ready)
-        self.plan.loads = [replace(self._place(delivery), day=self.order.get_day(delivery.name)) for delivery in ready]
+        for delivery in ready:
+            load = self._place(delivery)
+            hazard = self.hazards.get(delivery.name, load.hazard)
+            self.plan.loads.append(replace(load, hazard=hazard, day=self.order.get_day(delivery.name)))
 
     def warn_of_overtaken_files(self) -> None:
         """Warn of each planned load that goes at the end, although a file with a newer name has been loaded."""
@@ -101,20 +106,16 @@ class Planner(ABC):
 
     @abstractmethod
     def _check_order(self, deliveries: Sequence[Delivery]) -> None:
-        """Raise or warn if the order of the sorted deliveries is in doubt."""
+        """Raise an error, or remember a doubt for `_place`, if the order of the sorted deliveries is uncertain."""
 
     @abstractmethod
     def _place(self, delivery: Delivery, /) -> Load:
         """Decide where a new delivery belongs in the order of the loaded deliveries."""
 
-    def _warn_of_mistyped_dates(self, deliveries: Sequence[Delivery]) -> None:
-        for name in self.mistyped.intersection(delivery.name for delivery in deliveries):
-            self.plan.warnings[name] = advice.describe_mistyped_date(name, is_placed=self.policy is Policy.STRICT)
-
     def _sort(self, deliveries: Sequence[Delivery]) -> list[Delivery]:
         """Sort by name. A name that is reused or mistyped goes before the files that were clearly written after it."""
         reused = set() if self.source.is_change_stream else self._list_reused(deliveries)
-        by_time = set(filter(self._find_previous, reused)) if self.policy is Policy.LENIENT else reused | self.mistyped
+        by_time = reused | self.mistyped
         by_name = sorted(deliveries, key=lambda delivery: self.rank[delivery.name])
         ordered = [delivery for delivery in by_name if delivery.name not in by_time]
         for delivery in (delivery for delivery in by_name if delivery.name in by_time):
@@ -151,8 +152,7 @@ class Planner(ABC):
             are_dumps=bool(self.source.sync),
         )
         reused = self._list_reused(deliveries)
-        verdicts = (copies.MOVED,) if self.policy in (Policy.ARRIVAL, Policy.LENIENT) else (copies.MOVED, copies.RESENT)
-        doubtful = (copies.UNCLEAR, copies.RESENT) if self.policy is Policy.LENIENT else (copies.UNCLEAR,)
+        verdicts = (copies.MOVED,) if self.policy is Policy.ARRIVAL else (copies.MOVED, copies.RESENT)
         kept = []
         # Of two equal new files, the one that is named like most others is the original.
         for delivery in sorted(self._sort(deliveries), key=lambda item: -self.order.count_series(item.name)):
@@ -163,7 +163,7 @@ class Planner(ABC):
                 self._mark_obsolete(delivery, f"{COPY} {matches[files[0]].original.delivery}")
                 continue
             if not self.source.stated_order:
-                self.matches |= {file.name: match for file, match in matches.items() if match.verdict in doubtful}
+                self.matches |= {file.name: match for file, match in matches.items() if match.verdict == copies.UNCLEAR}
             originals.add(delivery)
             kept.append(delivery)
         return kept

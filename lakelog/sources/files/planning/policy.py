@@ -13,20 +13,13 @@ class Policy(Enum):
 
     Attributes:
         ARRIVAL: The last file to arrive is the newest.
-        VERSIONS: The rows say which change is the newest, so a late file does no harm.
+        VERSIONS: The rows say which change is the newest. The order of the files only breaks ties.
         STRICT: Names or modification times give the order. A doubt about it stops the source.
-        LENIENT: Files load in the order of arrival, with a warning if their names contradict it.
     """
 
     ARRIVAL = "arrival"
     VERSIONS = "versions"
     STRICT = "strict"
-    LENIENT = "lenient"
-
-    @property
-    def needs_order(self) -> bool:
-        """Whether a file in the wrong place would give wrong rows."""
-        return self in (Policy.STRICT, Policy.LENIENT)
 
 
 def resolve_policy(source: DirectorySettings, *, has_versions: bool) -> Policy:
@@ -35,9 +28,4 @@ def resolve_policy(source: DirectorySettings, *, has_versions: bool) -> Policy:
         return Policy.ARRIVAL
     if source.sync or source.stated_order:
         return Policy.STRICT
-    if has_versions:
-        return Policy.VERSIONS
-    if source.file_order is None:
-        # Earlier releases wrote no setting for --order-by none, so such a source may rely on the order of arrival.
-        return Policy.LENIENT
-    return Policy.STRICT
+    return Policy.VERSIONS if has_versions else Policy.STRICT

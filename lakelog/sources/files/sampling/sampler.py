@@ -102,9 +102,11 @@ class DirectorySampler(Sampler[DirectorySettings]):
         if not isinstance(sample, FileSample):
             return Additions()
         aliases = renamings.select_aliases(sample.renamings)
-        is_ordered = chosen.order or self.source.sync or self.source.mapping.preset or self.source.file_order
+        is_ordered = self.source.sync or self.source.mapping.preset or self.source.file_order
+        # An old job without an ordering column lets the last file to arrive win, and its successor must agree with it.
+        by_arrival = chosen.by_arrival and chosen.adopted_table is not None and not is_ordered
         return Additions(
-            source={} if is_ordered else {"file_order": _choose_file_order(sample, chosen)},
+            source={"file_order": name_order.ARRIVAL} if by_arrival else {},
             settings={ALIASES: format_aliases(aliases)} if aliases else {},
             warnings=[
                 *renamings.describe_renamings(self.topic, sample.renamings),
@@ -115,10 +117,3 @@ class DirectorySampler(Sampler[DirectorySettings]):
     def _trace(self, keys: Sequence[str]) -> list[str]:
         """List the key columns under the names that they have before ``select``."""
         return list(self.source.mapping.trace_columns(dict.fromkeys(keys)))
-
-
-def _choose_file_order(sample: Sample, chosen: Chosen) -> str:
-    """Choose what decides between files of changes whose rows do not say which is the newest."""
-    if chosen.by_arrival:
-        return name_order.ARRIVAL
-    return name_order.NAME if all(map(name_order.has_date, sample.inputs)) else name_order.AUTO
