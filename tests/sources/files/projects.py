@@ -25,9 +25,8 @@ class Project:
     def declare(self, *, value="qty INT", source=(), **section):
         """Write the topic's section by hand."""
         topic = {"key": "id INT", "value": value, "settings": {"publish.table": True}, **section}
-        CONFIG.write_text(
-            tomlkit.dumps({"topics": {"t": topic | {"sources": [{"directory": "./in", **dict(source)}]}}})
-        )
+        topic["sources"] = [{"directory": "./in", **dict(source)}]
+        CONFIG.write_text(tomlkit.dumps({"root": "./lake", "topics": {"t": topic}}))
         self.call("apply")
 
     def configure(self, **options):

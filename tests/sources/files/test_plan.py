@@ -283,7 +283,7 @@ def test_a_stop_proposes_exclude_once(describe):
     topic.folder.write("d2.csv", encode([(2, 2)]))
     hazard = locate_hazard(describe("d2.csv", "d1.csv"), "/in/d2.csv")
     with pytest.raises(InvalidRequest) as stopped:
-        apply_policy(SimpleNamespace(name="t", config=TopicConfig({"input.hazards": "fail"})), {hazard: 0})
+        apply_policy(SimpleNamespace(name="t", accepted=(), config=TopicConfig({"input.hazards": "fail"})), {hazard: 0})
     bad_files.explain_stop(stopped.value, "t", DirectorySource("/in"), topic.plan().loads[0].delivery, waiting=1)
     assert str(stopped.value).count('exclude = ["d2.csv"]') == 1
 

@@ -70,7 +70,9 @@ class ChangePlanner(Planner):
             return self._insert_before(delivery, later, is_certain=is_dated)
         match = self.matches.get(name)
         if match and match.original.taken_ms and not match.original.is_empty:
-            keys = tuple(other.key for other in self._list_loaded_after(match.original))
+            since = [*self._list_loaded_after(match.original), *self._list_newer(match.original.delivery)]
+            since.sort(key=lambda entry: self.rank[entry.delivery])
+            keys = tuple(dict.fromkeys(other.key for other in since))
             doubt = advice.describe_equal_changes(name, match.original.name)
             # Rows that repeat their versions too are a redelivery.
             placement = Placement(keys, doubt, is_certain=self.policy is Policy.VERSIONS)
