@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Mapping
+from collections.abc import Callable, Mapping
 from dataclasses import dataclass, field
 from typing import Any
 
@@ -16,12 +16,17 @@ NONE = "none"
 
 @dataclass(frozen=True)
 class TopicDeclaration:
-    """The declared properties of a topic. None means that a property is not declared."""
+    """The declared properties of a topic. None means that a property is not declared.
+
+    Attributes:
+        describe_sources: Returns the properties in which a new topic remembers its sources.
+    """
 
     key: str | None = None
     value: str | None = None
     partitions: int | None = None
     settings: Mapping[str, Any] = field(default_factory=dict)
+    describe_sources: Callable[[], Mapping[str, str]] = field(default=dict, compare=False, repr=False)
 
 
 @dataclass(frozen=True)

@@ -189,6 +189,15 @@ GIVEN_HAZARDS = _declare("given.hazards", str, replace=KEEP, copy=KEEP, export=K
 #: One for each Delta source: whether its ``removed_rows`` was guessed or confirmed, and the value.
 REMOVED_ROWS = _declare("removed.rows.", _parse_words, replace=KEEP, copy=KEEP, export=KEEP, rebuild=KEEP, repair=KEEP)
 
+# How the sources were read.
+
+#: The directory of ``lakelog.toml`` at the first load. Sources with relative paths keep the names that they had there.
+CHECKOUT = _declare("checkout", str, replace=KEEP, copy=KEEP, export=KEEP, rebuild=KEEP, repair=KEEP)
+#: For each of the ``sources``, the mappings and transforms that it was loaded with. ``is_complete`` says that the
+#: record has been kept since the first load.
+LOADED_WITH = _declare("loaded.with", _parse_object, replace=DROP, copy=KEEP, export=KEEP, rebuild=KEEP, repair=DROP)
+NOTHING_LOADED = json.dumps({"is_complete": True, "sources": {}})
+
 # Input that must stay out.
 
 #: By source, the reverted Kafka loads and table versions that the log itself no longer shows.

@@ -8,7 +8,7 @@
     master = "local[*]"
     memory = "4g"                # JVM heap size
 
-    [session.config]             # passed to Spark unchanged
+    [session.config]             # passed to Spark
     "spark.sql.shuffle.partitions" = "8"
 
     [defaults.settings]          # for every topic below, unless it has its own value
@@ -23,7 +23,8 @@
     sources = [
         "./in/orders",
         {directory = "./in/shop", name = "shop", pattern = "*.csv", delimiter = ";"},
-        {table = "./raw/orders"},
+        {table = "env:RAW/orders"},
+        {topic = "returns"},
         {kafka = "orders", bootstrap_servers = "broker:9092", mirror = true, decode = {value = "json"}},
     ]
 
@@ -51,6 +52,7 @@ from lakelog.errors import InvalidConfig, InvalidRequest, LakelogError, extend_m
 from lakelog.ingest.messages.credentials import REFERENCE
 from lakelog.model.config import SETTINGS, TopicConfig, did_you_mean, parse
 from lakelog.model.declarations import TopicDeclaration
+from lakelog.model.environment import PREFIX, expand, expand_locations
 from lakelog.model.hints import command_hint
 from lakelog.model.names import TableRef, get_scheme, resolve_root, to_local_path
 from lakelog.model.ordering import add_order_by
@@ -58,6 +60,8 @@ from lakelog.model.targets import TABLE_SETTINGS, TARGETS
 from lakelog.model.toml_tables import SettingType, flatten_table, validate_table
 from lakelog.model.transform import TRANSFORM_ARGS
 from lakelog.project.after import parse_after
+from lakelog.project.session_config import parse_session_config
+from lakelog.project.topic_sources import PublishedTables
 from lakelog.publishing import target
 from lakelog.sources.configured import Lookup, Source, parse_source, parse_sources
 from lakelog.sources.databases.config import Database, parse_database
@@ -124,12 +128,14 @@ class Settings:
         s3: Whether the session needs the S3 connector for its input.
         is_mapping: Whether a Python caller passed the settings as a mapping instead of a file.
         after: The topics that a run loads before a topic, because it reads their tables.
+        upstream: By topic, the topics that its sources name, each with the table that is read for it.
+        foreign: By topic, the error for a source that reads the file's own lake although another is in use.
     """
 
     root: str | None = None
     master: str = "local[*]"
     memory: str = "4g"
-    spark: Mapping[str, str] = field(default_factory=dict)
+    spark: Mapping[str, str] = field(default_factory=dict, repr=False)
     file: Path | None = None
     sources: Mapping[str, tuple[Source, ...]] = field(default_factory=dict)
     kafka: bool = False
@@ -142,6 +148,8 @@ class Settings:
     s3: bool = False
     is_mapping: bool = False
     after: Mapping[str, tuple[str, ...]] = field(default_factory=dict)
+    upstream: Mapping[str, Mapping[str, TableRef]] = field(default_factory=dict)
+    foreign: Mapping[str, InvalidConfig] = field(default_factory=dict, compare=False)
 
     @property
     def _name(self) -> str:
@@ -353,10 +361,13 @@ def load(
     content = _read(file, text)
     # Relative paths start at the file's directory, even if the file itself is a symlink. Symlinked directories are
     # resolved, as they are in the working directory's path, so a source has the same identity however it is reached.
-    settings = _parse_content(content, _Origin(str(file), file.parent.resolve()))
-    if override is None and "root" in content:
-        return replace(settings, file=file, root=resolve_root(content["root"], file.absolute().parent))
-    return replace(settings, file=file, root=override)
+    origin = _Origin(str(file), file.parent.resolve())
+    validate_table(content, FILE_TYPES, file=origin)
+    own_root = None
+    # A variable that names the root need not be set where a command overrides it.
+    if "root" in content and not (override and content["root"].startswith(PREFIX)):
+        own_root = resolve_root(expand(content["root"], f"{origin}: root", environment), file.absolute().parent)
+    return replace(_parse_content(content, origin, root=override or own_root, own_root=own_root), file=file)
 
 
 def parse_mapping(content: Mapping[str, Any], root: str) -> Settings:
@@ -365,8 +376,10 @@ def parse_mapping(content: Mapping[str, Any], root: str) -> Settings:
     Raises:
         InvalidConfig: The mapping has an unknown key or a value of the wrong type.
     """
-    settings = _parse_content(to_toml_types(content), _Origin(MAPPING_NAME, Path.cwd()))
-    return replace(settings, root=root, is_mapping=True)
+    origin = _Origin(MAPPING_NAME, Path.cwd())
+    content = to_toml_types(content)
+    validate_table(content, FILE_TYPES, file=origin)
+    return replace(_parse_content(content, origin, root=root, own_root=None), is_mapping=True)
 
 
 def to_toml_types(value: Any) -> Any:
@@ -383,20 +396,35 @@ def to_toml_types(value: Any) -> Any:
     return os.path.abspath(value) if isinstance(value, os.PathLike) else value
 
 
-def _parse_content(content: Mapping[str, Any], origin: _Origin) -> Settings:
-    validate_table(content, FILE_TYPES, file=origin)
+def _parse_content(content: Mapping[str, Any], origin: _Origin, *, root: str | None, own_root: str | None) -> Settings:
     session = content.get("session", {})
     validate_table(session, SESSION_TYPES, "session", file=origin)
     validate_table(content.get("defaults", {}), {"settings": dict}, "defaults", file=origin)
+    declarations = _parse_declarations(origin, content)
+    published = PublishedTables(root, own_root, declarations, origin.folder)
+    sources = {}
+    upstream = {}
+    foreign = {}
+    for name, section in content.get("topics", {}).items():
+        where = f"{origin}: topics.{name}.sources"
+        entries = section.get("sources", [])
+        tables = [published.replace_topic(entry, name, f"{where}[{index}]") for index, entry in enumerate(entries)]
+        sources[name] = parse_sources(tables, where=where, folder=origin.folder)
+        describe_sources = functools.partial(_describe_sources, sources[name])
+        declarations[name] = replace(declarations[name], describe_sources=describe_sources)
+        if named := published.locate_named(entries):
+            upstream[name] = named
+        if error := published.find_foreign(entries, where):
+            foreign[name] = error
     return Settings(
+        root=root,
         master=session.get("master", Settings.master),
         memory=session.get("memory", Settings.memory),
-        spark={
-            name: str(value).lower() if isinstance(value, bool) else str(value)
-            for name, value in session.get("config", {}).items()
-        },
-        sources=_parse_sources(origin, content.get("topics", {})),
-        topics=_parse_declarations(origin, content),
+        spark=parse_session_config(session.get("config", {}), f"{origin}: session.config"),
+        sources=sources,
+        upstream=upstream,
+        foreign=foreign,
+        topics=declarations,
         databases=_parse_databases(origin, content.get("databases", {})),
         defaults=_parse_topic_settings(origin, content.get("defaults", {}), "defaults"),
         compared=_parse_compared(origin, content.get("topics", {})),
@@ -427,22 +455,20 @@ def _read(file: Path, text: str | None) -> dict[str, Any]:
         raise InvalidConfig(f"{file} is not valid TOML: {error}.", file=str(file)) from error
 
 
-def _parse_sources(origin: _Origin, topics: Mapping[str, Any]) -> dict[str, tuple[Source, ...]]:
-    """Parse the sources of each topic."""
-    sources = {}
-    for name, section in topics.items():
-        validate_table(section, TOPIC_TYPES, f"topics.{name}", file=origin)
-        sources[name] = parse_sources(
-            section.get("sources", []), where=f"{origin}: topics.{name}.sources", folder=origin.folder
-        )
-    return sources
+def _describe_sources(sources: Sequence[Source]) -> dict[str, str]:
+    from lakelog.sources import checkouts, loaded_with
+
+    return checkouts.describe_checkout(sources) | loaded_with.start_record(sources)
 
 
 def _parse_databases(origin: _Origin, sections: Mapping[str, Any]) -> dict[str, Database]:
     parse_settings = functools.partial(_parse_topic_settings, origin)
-    return {
-        name: parse_database(name, section, origin, origin.folder, parse_settings) for name, section in sections.items()
-    }
+    databases = {}
+    for name, section in sections.items():
+        if isinstance(section, Mapping):
+            section = expand_locations(section, f"{origin}: databases.{name}")
+        databases[name] = parse_database(name, section, origin, origin.folder, parse_settings)
+    return databases
 
 
 def _parse_webhook(origin: _Origin, section: Mapping[str, Any]) -> str | None:
@@ -476,6 +502,7 @@ def _parse_declarations(origin: _Origin, content: Mapping[str, Any]) -> dict[str
     declarations = {}
     defaults = _parse_topic_settings(origin, content.get("defaults", {}), "defaults")
     for name, section in content.get("topics", {}).items():
+        validate_table(section, TOPIC_TYPES, f"topics.{name}", file=origin)
         partitions = section.get("partitions")
         if partitions is not None and not 1 <= partitions <= 10_000:
             raise InvalidConfig(
@@ -499,6 +526,7 @@ def _parse_topic_settings(origin: _Origin, section: Mapping[str, Any], where: st
         if setting in settings:
             raise InvalidConfig(f"{origin}: {where}.settings has {setting} twice.", fix="Remove one.", file=str(origin))
         if setting in SETTINGS and (SETTINGS[setting].folder or SETTINGS[setting].table):
-            value = SETTINGS[setting].resolve(str(value), origin.folder)
+            location = expand(str(value), f"{origin}: {where}.settings.{setting}")
+            value = SETTINGS[setting].resolve(location, origin.folder)
         settings[setting] = value
     return settings

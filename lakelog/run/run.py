@@ -45,6 +45,7 @@ from lakelog.run.reporting import report_files
 from lakelog.run.reporting.backlog import find_backlog_after_run
 from lakelog.run.steps import IDLE_STEPS, MAX_IDLE_MS, STEPS, STEPS_AFTER_FAILURE, RunContext, StepResult
 from lakelog.snapshots.take import MAX_REBUILD_COUNT
+from lakelog.sources.checkouts import keep_identities
 from lakelog.sources.configured import Lookup
 from lakelog.sources.protocol import ProgressCallback, Source
 from lakelog.storage import commit_cache
@@ -201,7 +202,7 @@ def execute(engines: Engines, request: RunRequest, signals: Signals, *, defers: 
     )
     if work is not None and not signals.session_ended():
         is_unread = state.pause or waiting_for
-        sources = [source.watch() for source in request.sources] if is_unread else request.sources
+        sources = [source.watch() for source in work.sources] if is_unread else work.sources
         result = replace(
             result,
             backlog=find_backlog_after_run(work.reader, sources, state.steps),
@@ -260,6 +261,7 @@ def _run_steps(engines: Engines, request: RunRequest, state: _RunState, signals:
     commit_cache.watch_settings(runs_table.get_runs_table(lake.root))
     work = _open_topic(engines, request, state)
     request.on_open(work.reader)
+    work.sources = work.inspect(lambda topic: keep_identities(topic._context, request.sources))
     state.lease = state.lease or lease.acquire(
         lake,
         request.name,
@@ -275,7 +277,7 @@ def _run_steps(engines: Engines, request: RunRequest, state: _RunState, signals:
     commit_cache.watch(log.spark, log.silver, log.table, runs_table.get_runs_table(lake.root))
     _load_previous_schedule(work, state.lease)
     has_same_tables = _has_idle_tables(work)
-    state.configuration = work.inspect(lambda topic: hash_configuration(topic, request.sources))
+    state.configuration = work.inspect(lambda topic: hash_configuration(topic, work.sources))
     work.is_idle = has_same_tables and work.previous["configuration"] == state.configuration
     state.before = work.previous["after"] if work.is_idle else _read_state(work)
     if any(end < state.before["merged"][index] for index, end in state.before.get("ends", {}).items()):

@@ -13,13 +13,16 @@ from lakelog.metadata.pause import TOPIC_PAUSED, obey_pause, stop_if_paused
 from lakelog.metadata.skipped_input import Skipped, read_skipped
 from lakelog.model.hints import spell_command
 from lakelog.model.results import Appended, Taken
+from lakelog.model.retry import retry_on_conflict
 from lakelog.model.transform import Deliveries, Returned
 from lakelog.model.warning import log_warning
+from lakelog.sources import checkouts, loaded_with
 from lakelog.sources.protocol import ProgressCallback, Source, ignore_progress
 from lakelog.sources.transform_report import report_transform
-from lakelog.storage import own_session
+from lakelog.storage import own_session, table_properties
 
 if TYPE_CHECKING:
+    from lakelog.api.binding.context import TopicContext
     from lakelog.api.topic import Topic
     from lakelog.log.ledger import SourceToken
 
@@ -49,6 +52,7 @@ def append_from(
     if topic._context.pause is not None:
         topic.refresh()
         stop_if_paused(topic.name, topic._context.properties)
+    sources = prepare_sources(topic._context, sources)
     for note in take_over(topic, sources):
         log_warning("%s: %s", topic.name, note)
     for source in sources[1:]:
@@ -63,6 +67,21 @@ def append_from(
         raise
     finish_if_loaded(topic._context, results)
     return results
+
+
+def prepare_sources(context: TopicContext, sources: Sequence[Source]) -> Sequence[Source]:
+    """Return the sources under their names in the ledger, and record from where and how they are about to be read."""
+    sources = checkouts.keep_identities(context, sources)
+
+    def record() -> None:
+        if changes := checkouts.record_checkout(context, sources) | loaded_with.extend_record(context, sources):
+            context.prepare_write()
+            table_properties.change(context.spark, context.bronze, changes)
+            context.refresh()
+
+    if context.session is not None:
+        retry_on_conflict(context.bronze, record)
+    return sources
 
 
 def _append_source(topic: Topic, source: Source, on_progress: ProgressCallback) -> Taken:

@@ -2,11 +2,13 @@
 
 from __future__ import annotations
 
+import os
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, replace
 from typing import Any
 
 from lakelog.errors import InvalidConfig
+from lakelog.model.environment import expand_locations
 from lakelog.model.mapping import MAPPING_OPTIONS, RowMapping
 from lakelog.model.toml_tables import NonEmpty, SettingType, validate_table
 from lakelog.model.transform import TRANSFORM_SETTINGS, Transform
@@ -86,9 +88,12 @@ def parse_source(settings: Any, where: str, folder: Any) -> Source:
         if name in SETTING_TYPES and name not in types:
             raise InvalidConfig(f"{where}.{name} does not apply to a {kind.KIND} source.", setting=f"{where}.{name}")
     validate_table(settings, types, where)
+    settings = expand_locations(settings, where)
     mapping = RowMapping.of(*(settings.get(name) for name in MAPPING_OPTIONS), prefix=f"{where}.")
     own = {name: value for name, value in settings.items() if name not in (*MAPPING_OPTIONS, *TRANSFORM_SETTINGS)}
     source = kind.parse(own, where, folder).with_mapping(mapping)
+    if os.path.isabs(str(source)) and not os.path.isabs(os.path.expanduser(settings[kind.KIND])):
+        source = replace(source, checkout=os.path.abspath(folder or ""))
     transform = Transform.parse(settings, where, folder)
     return source if transform is None else replace(source, transform=transform)
 

@@ -67,6 +67,7 @@ class Source(ABC):
         name: The source's name in the ledger, if the user chose one.
         mapping: How its rows become records.
         transform: The function through which its rows pass before the mapping.
+        checkout: The directory against which its path was resolved, if that was relative.
     """
 
     # Tells type checkers that every source is a dataclass.
@@ -78,6 +79,7 @@ class Source(ABC):
     name: str | None
     mapping: RowMapping
     transform: Transform | None = None
+    checkout: str | None = None
 
     @classmethod
     @abstractmethod
@@ -117,7 +119,7 @@ class Source(ABC):
         """Return what determines the source's behavior, for the digest of a run's configuration."""
         if self.transform is not None:
             return replace(self, transform=None).describe_settings() | self.transform.describe_settings()
-        return {name: value for name, value in asdict(self).items() if name not in (TRANSFORM, "pinned")}
+        return {name: value for name, value in asdict(self).items() if name not in (TRANSFORM, "pinned", "checkout")}
 
     def override(self, options: Mapping[str, Any]) -> Source:
         """Return the source with some of its `SETTINGS` replaced by the options of a command."""

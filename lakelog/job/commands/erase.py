@@ -10,6 +10,7 @@ from lakelog.errors import InvalidRequest
 from lakelog.job.commands.flags import EraseFlags
 from lakelog.model.key_text import parse_key_text
 from lakelog.run.reporting.backlog import describe_backlog, measure_backlog
+from lakelog.sources.checkouts import keep_identities
 
 if TYPE_CHECKING:
     from lakelog.api.topic import Topic
@@ -32,7 +33,7 @@ def build_arguments(topic: Topic, texts: Sequence[str], flags: EraseFlags) -> di
 def measure_unread_input(result: Erased, topic: Topic, sources: Sequence[Source]) -> Erased:
     """Give a receipt the backlog of the configured sources, which a topic does not know by itself."""
     unread = []
-    for source in sources:
+    for source in keep_identities(topic._context, sources):
         backlog = measure_backlog(topic, [source.watch()])
         if backlog and backlog[0]["count"]:
             unread.append(f"{describe_backlog(backlog)} in {source}")

@@ -54,6 +54,7 @@ class DirectorySettings(FolderOptions, Source):
     declared: tuple[str, ...] = field(default=(), compare=False)
     transform: Transform | None = None
     pinned: frozenset[str] | None = field(default=None, compare=False, repr=False)
+    checkout: str | None = field(default=None, compare=False, repr=False)
 
     def __post_init__(self) -> None:
         self._reject_with_transform({"decode, because it could lose the deletes of the messages": self.decode})

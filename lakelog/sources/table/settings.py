@@ -48,6 +48,7 @@ class TableSettings(Source):
     removed_rows: str | None = None
     transform: Transform | None = None
     pinned: int | None = field(default=None, compare=False, repr=False)
+    checkout: str | None = field(default=None, compare=False, repr=False)
 
     def __post_init__(self) -> None:
         self._reject_with_transform({})

@@ -10,7 +10,7 @@ from lakelog.api.binding.context import TopicContext
 from lakelog.api.binding.lake_table import LakeTable
 from lakelog.api.operations.topics.configuration import PUBLISHED_COLUMN_SETTINGS, require_publishable
 from lakelog.api.operations.topics.inheritance import Inheritance, find_interrupted
-from lakelog.api.operations.topics.lifecycle import omit_setting_warnings, remove_remains
+from lakelog.api.operations.topics.lifecycle import create_topic, omit_setting_warnings, remove_remains
 from lakelog.errors import Invalid, InvalidConfig, LakelogError, Refused, extend_message
 from lakelog.ingest.inputs.fitting import keep_widened
 from lakelog.latest import kept_history
@@ -29,7 +29,8 @@ from lakelog.model.warning import log_warning
 from lakelog.model.widening import add_fields, advise_on_views, order_fields, plan_type_changes
 from lakelog.publishing import target
 from lakelog.snapshots import retention
-from lakelog.storage import frames
+from lakelog.storage import frames, own_session
+from lakelog.storage.local_spark.crashes import translate_crashes
 from lakelog.storage.table_properties import COPIED
 
 if TYPE_CHECKING:
@@ -210,13 +211,15 @@ def _execute(lake: BaseLake, plans: list[_Plan]) -> None:
                 inherited = find_interrupted(lake._context, name) or Inheritance()
                 remove_remains(lake._context, name)
                 # The plan already reports these.
-                with omit_setting_warnings():
-                    lake.create_topic(
+                with omit_setting_warnings(), translate_crashes(), own_session.run_operation(lake.spark):
+                    create_topic(
+                        lake._context,
                         name,
                         key=pending.key,
                         value=pending.value,
                         partitions=pending.partitions or inherited.partitions,
                         config=pending.settings,
+                        properties=pending.describe_sources(),
                     )
         except LakelogError as error:
             extend_message(

@@ -29,7 +29,7 @@ from lakelog.model.records import Types, list_flat_columns
 from lakelog.model.results import TopicDeleted
 from lakelog.model.targets import CURRENT, HISTORY, Target
 from lakelog.model.text import choose_hint
-from lakelog.model.topic_properties import HAS_REPLACED_ROWS
+from lakelog.model.topic_properties import HAS_REPLACED_ROWS, LOADED_WITH, NOTHING_LOADED
 from lakelog.model.warning import omit_warnings, warn
 from lakelog.publishing import ownership, target
 from lakelog.recovery import intents
@@ -50,12 +50,13 @@ def create_topic(
     decode: str | Mapping[str, Any] | None = None,
     unregistered: dict[str, str] | None = None,
     adopted: TableRef | None = None,
+    properties: Mapping[str, str] | None = None,
 ) -> Topic:
     """Create a topic with its log, latest table and views.
 
     With ``unregistered``, the topic's id is added there, for a caller that registers several topics in one commit. A
     topic that was left in that state with the same definition is completed without an error. For ``adopted``, see
-    `create.create_log`.
+    `create.create_log`. The log starts with ``properties``, unless it inherits others of those names.
     """
     check_topic_name(name)
     validate_partitions(partitions)
@@ -107,7 +108,7 @@ def create_topic(
         partitions=partitions,
         settings=stored,
         comments={**inherited.comments, **comments},
-        inherited=inherited.properties,
+        inherited={LOADED_WITH: NOTHING_LOADED, **(properties or {}), **inherited.properties},
         adopted=adopted,
     )
     created = create_log(now=context.clock())

@@ -1,0 +1,100 @@
+"""Sources that read another topic of the same lake: ``{topic = "orders"}`` is that topic's published table."""
+
+from __future__ import annotations
+
+import os
+from collections.abc import Mapping
+from dataclasses import dataclass
+from pathlib import Path
+from typing import Any
+
+from lakelog.errors import NOTHING_WRITTEN, InvalidConfig, InvalidRequest
+from lakelog.model.declarations import TopicDeclaration
+from lakelog.model.environment import PREFIX
+from lakelog.model.names import TableRef, check_topic_name, resolve_root
+from lakelog.model.targets import CURRENT
+from lakelog.publishing import target
+from lakelog.sources.configured import SOURCE_TYPES
+
+TOPIC = "topic"
+TABLE = "table"
+
+
+@dataclass(frozen=True)
+class PublishedTables:
+    """Where the topics of a file publish.
+
+    Attributes:
+        root: The root in use.
+        own_root: The root that the file names, which a command may have overridden.
+        folder: The base of the file's relative paths.
+    """
+
+    root: str | None
+    own_root: str | None
+    topics: Mapping[str, TopicDeclaration]
+    folder: Path
+
+    def replace_topic(self, entry: Any, reader: str, where: str) -> Any:
+        """Return an entry of the sources of the topic ``reader``, with a table in place of a topic that it names."""
+        if not isinstance(entry, Mapping) or TOPIC not in entry:
+            return entry
+        name = entry[TOPIC]
+        setting = f"{where}.{TOPIC}"
+        if others := [kind for kind in SOURCE_TYPES if kind in entry]:
+            fix = "A Kafka topic is named by kafka." if "kafka" in others else "Remove one of them."
+            raise InvalidConfig(f"{where} has both {TOPIC} and {others[0]}.", fix=fix, setting=setting)
+        try:
+            check_topic_name(name)
+        except InvalidRequest as error:
+            raise InvalidConfig(f"{setting}: {error}", setting=setting) from None
+        if name == reader:
+            raise InvalidConfig(f"{setting}: {name} cannot read itself.", fix="Name another topic.", setting=setting)
+        if not self.root:
+            raise InvalidConfig(f"{setting} needs the lake's root.", fix="Set root, or pass --root.", setting=setting)
+        table = self._locate(name, self.root)
+        if table is None:
+            raise InvalidConfig(
+                f"{setting}: {name} has no published table to read.",
+                fix=f"Set {CURRENT.setting} = true in its settings.",
+                setting=setting,
+            )
+        location = str(table)
+        if table.path is not None and Path(location).is_relative_to(self.folder):
+            # It moves with the file, and so keeps its identity only as a relative path.
+            location = f"./{os.path.relpath(location, self.folder)}"
+        return {TABLE: location} | {key: value for key, value in entry.items() if key != TOPIC}
+
+    def locate_named(self, entries: list[Any]) -> dict[str, TableRef]:
+        """Return the table that is read for each topic that valid entries name."""
+        names = [entry[TOPIC] for entry in entries if isinstance(entry, Mapping) and TOPIC in entry]
+        return {name: table for name in names if self.root and (table := self._locate(name, self.root))}
+
+    def find_foreign(self, entries: list[Any], where: str) -> InvalidConfig | None:
+        """Return the error for a source that spells out a topic's table in the file's lake, if another is in use."""
+        if not (self.root and self.own_root):
+            return None
+        for index, entry in enumerate(entries):
+            written = entry.get(TABLE) if isinstance(entry, Mapping) and "jdbc" not in entry else None
+            if not isinstance(written, str) or written.startswith(PREFIX):
+                continue
+            location = resolve_root(written, self.folder)
+            table = TableRef(path=location) if "/" in location else TableRef(name=tuple(location.split(".")))
+            for name in self.topics:
+                is_in_own_lake = target.is_same(table, self._locate(name, self.own_root))
+                if is_in_own_lake and not target.is_same(table, self._locate(name, self.root)):
+                    return InvalidConfig(
+                        f"{where}[{index}] reads {written}, which is {name} in the lake {self.own_root}, but the lake"
+                        f" in use is {self.root}.",
+                        effect=NOTHING_WRITTEN,
+                        fix=f'To read {name} of the lake in use, write {TOPIC} = "{name}" in place of {TABLE}. To read'
+                        f' the other lake, give its table as "{PREFIX}NAME".',
+                        setting=f"{where}[{index}].{TABLE}",
+                    )
+        return None
+
+    def _locate(self, name: str, root: str) -> TableRef | None:
+        text = str(self.topics.get(name, TopicDeclaration()).settings.get(CURRENT.setting, True))
+        if text.lower() in ("true", "false"):
+            text = text.lower()
+        return target.resolve(None, root, name, text, CURRENT)

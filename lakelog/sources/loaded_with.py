@@ -1,0 +1,187 @@
+"""Remember the mapping and the transform with which each source's rows were loaded.
+
+An edit applies from the next load, so earlier rows keep the old result until a backfill. A definition is recorded
+before it is used, together with where the source stood. It counts only once the source has moved on, so a mistake that
+never loaded a row leaves no trace.
+"""
+
+from __future__ import annotations
+
+import hashlib
+import json
+import re
+from collections.abc import Mapping, Sequence
+from typing import TYPE_CHECKING, Any, NamedTuple, TypedDict
+
+from lakelog.ingest.transforms.code_digest import digest_code
+from lakelog.log import ledger
+from lakelog.metadata.tail import read_log_end
+from lakelog.model.sql_tokens import STRING, Edit, apply_edits, tokenize
+from lakelog.model.toml_text import format_value
+from lakelog.model.topic_properties import LOADED_WITH
+from lakelog.model.transform import TRANSFORM
+
+if TYPE_CHECKING:
+    from lakelog.api.binding.context import TopicContext
+    from lakelog.sources.protocol import Source
+
+# Stands for the digest of a transform's code and arguments among a source's options.
+CODE = "code"
+# Further definitions of a source would not change any verdict. The oldest is always kept.
+MAX_DEFINITIONS = 5
+# A text in the call of such a function may be a salt or a key.
+HIDING_FUNCTION = re.compile(r"(?i)\b(sha\d?|md5|crc32|\w*hash\w*|\w*crypt\w*|hmac\w*)\s*\(")
+
+
+class _Definition(TypedDict):
+    """A source's options, and its last ledger entry and the log's size before their first use."""
+
+    options: dict[str, Any]
+    position: str
+    size: int
+
+
+class LoadChange(NamedTuple):
+    """An option with which rows were loaded, and its value now. None means that it is not set."""
+
+    source: str
+    option: str
+    before: Any
+    after: Any
+
+    def describe(self) -> str:
+        """Say what has changed."""
+        if self.option == CODE:
+            return f"the code or the arguments of the {TRANSFORM} of {self.source} have changed"
+        before = "not set" if self.before is None else format_value(self.before)
+        after = "not set" if self.after is None else format_value(self.after)
+        return f"{self.option} of {self.source} was {before}, and is {after}"
+
+
+def describe_options(source: Source) -> dict[str, Any]:
+    """Return the mapping options and the transform of a source, without anything that may be a secret."""
+    options = source.mapping.arguments()
+    for name, value in options.items():
+        if isinstance(value, tuple):
+            options[name] = [_hide_secrets(item) for item in value]
+        elif isinstance(value, str):
+            options[name] = _hide_secrets(value)
+    if source.transform is not None:
+        options[TRANSFORM] = str(source.transform)
+        options[CODE] = digest_code(source.transform)
+    return options
+
+
+def start_record(sources: Sequence[Source]) -> dict[str, str]:
+    """Return the property for a new topic. In a complete record, a source without an entry had no options."""
+    definitions = {}
+    for source in sources:
+        if options := describe_options(source):
+            definitions[source.identity] = [_Definition(options=options, position="", size=0)]
+    return {LOADED_WITH: json.dumps({"is_complete": True, "sources": definitions})}
+
+
+def extend_record(context: TopicContext, sources: Sequence[Source]) -> dict[str, str]:
+    """Return the property to store before these sources load. It is empty, and costs nothing, if none has changed."""
+    record = LOADED_WITH.read(context.properties, context.name)
+    definitions: dict[str, list[_Definition]] = record.get("sources", {})
+    changed = {}
+    for source in sources:
+        options = describe_options(source)
+        known = definitions.get(source.identity)
+        if _compare(source.identity, known[-1]["options"] if known else {}, options):
+            changed[source.identity] = (source, options)
+    if not changed:
+        return {}
+    size = _measure_log(context)
+    is_complete = record.get("is_complete", size == 0)
+    for identity, (source, options) in changed.items():
+        position = _read_position(context, *source.identities)
+        used = _select_used(definitions.get(identity, []), position, size)
+        if identity not in definitions and position and is_complete:
+            used = [_Definition(options={}, position="", size=0)]
+        del used[1 : -(MAX_DEFINITIONS - 2)]
+        definitions[identity] = [*used, _Definition(options=options, position=position, size=size)]
+    return {LOADED_WITH: json.dumps({"is_complete": is_complete, "sources": definitions})}
+
+
+def is_recorded(properties: Mapping[str, str]) -> bool:
+    """Return whether the record covers all of a topic's loads. It does not for an upgraded or a repaired topic."""
+    return bool(LOADED_WITH.read(properties).get("is_complete"))
+
+
+def list_changes(context: TopicContext, sources: Sequence[Source]) -> list[LoadChange]:
+    """List the options of these sources that differ from those of earlier loads, as far as they are recorded."""
+    definitions = LOADED_WITH.read(context.properties, context.name).get("sources", {})
+    unmapped = [_Definition(options={}, position="", size=0)] if is_recorded(context.properties) else []
+    changes: list[LoadChange] = []
+    for source in sources:
+        options = describe_options(source)
+        known = definitions.get(source.identity, unmapped)
+        if not any(_compare(source.identity, definition["options"], options) for definition in known):
+            continue
+        for definition in _select_used(known, _read_position(context, *source.identities), _measure_log(context)):
+            changes += [item for item in _compare(str(source), definition["options"], options) if item not in changes]
+    return changes
+
+
+def list_changes_of_removed(context: TopicContext, sources: Sequence[Source]) -> list[LoadChange]:
+    """Compare the sources that have loaded rows, and are not among ``sources``, with the most similar of those."""
+    definitions = LOADED_WITH.read(context.properties, context.name).get("sources", {})
+    unmapped = [_Definition(options={}, position="", size=0)] if is_recorded(context.properties) else []
+    declared = {identity for source in sources for identity in source.identities}
+    current = [describe_options(source) for source in sources]
+    changes: list[LoadChange] = []
+    for identity in ledger.list_sources(context.log):
+        if identity not in declared:
+            for definition in definitions.get(identity, unmapped):
+                differences = [_compare(identity, definition["options"], options) for options in current]
+                changes += min(differences, key=len, default=[])
+    return changes
+
+
+def _select_used(known: Sequence[_Definition], position: str, size: int) -> list[_Definition]:
+    """Leave out the last definition if nothing was loaded since it was recorded."""
+    if known and (known[-1]["position"] == position or known[-1]["size"] == size):
+        return list(known[:-1])
+    return list(known)
+
+
+def _compare(source: str, before: Mapping[str, Any], after: Mapping[str, Any]) -> list[LoadChange]:
+    names = [name for name in {**before, **after} if _normalize(before.get(name)) != _normalize(after.get(name))]
+    if before.get(CODE) and after.get(CODE):
+        # The digest decides, because a function has another name in a script than when it is imported.
+        names = [name for name in names if name != TRANSFORM or CODE in names]
+    if TRANSFORM in names or None in (before.get(CODE), after.get(CODE)):
+        names = [name for name in names if name != CODE]
+    return [LoadChange(source, name, before.get(name), after.get(name)) for name in names]
+
+
+def _normalize(value: Any) -> Any:
+    """Drop the layout and the comments of SQL."""
+    if isinstance(value, list):
+        return [_normalize(item) for item in value]
+    return [token.text for token in tokenize(value)] if isinstance(value, str) else value
+
+
+def _hide_secrets(sql: str) -> str:
+    if not HIDING_FUNCTION.search(sql):
+        return sql
+    edits = []
+    for token in tokenize(sql):
+        if token.kind == STRING:
+            digest = hashlib.sha256(token.text.encode()).hexdigest()[:8]
+            edits.append(Edit(token.start, token.end, f"'<hidden {digest}>'"))
+    return apply_edits(sql, edits)
+
+
+def _read_position(context: TopicContext, *identities: str) -> str:
+    """Return text that changes with each load of a source, and is empty before the first."""
+    entries = ledger.read_entries(context.log, *identities).values()
+    if not entries:
+        return ""
+    return hashlib.sha256(repr(sorted((entry.name, entry.taken_ms) for entry in entries)).encode()).hexdigest()[:16]
+
+
+def _measure_log(context: TopicContext) -> int:
+    return sum(read_log_end(context.log).ends().values())
