@@ -154,7 +154,7 @@ class Topic(Discoverable):
         Handle quarantined records: quarantined, requeue, drop
         Consume the log: read, follow, bootstrap, position, start, ends, offset_for, commit, committed, forget, lag,
             validate, fetch
-        Compact and remove data: clean, plan_cleaning, roll, maintain, truncate, delete_records, erase
+        Compact and remove data: clean, roll, maintain, truncate, delete_records, erase
     """
 
     _INTERNAL = ("clock", "lake_defaults", "log", "read_views", "require_sound", "require_whole", "require_whole_for")
@@ -1444,32 +1444,16 @@ class Topic(Discoverable):
     # ---- cleaning and retention ----
 
     @_spark_operation
-    def plan_cleaning(self, *, force: bool = False, max_bytes: int | None = None, roll_idle: bool = False) -> Cleaned:
-        """Return what `clean` would do now, without writing anything.
-
-        The merge and the segment roll that precede a clean are simulated, so the plan matches the real run. Arguments,
-        result and errors are those of `clean`, with ``dry_run`` set in the result.
-
-        Args:
-            force: Ignore the dirty ratio, as in `clean`.
-            max_bytes: The maximum size of dirty segments to clean.
-            roll_idle: Treat active segments older than ``segment.ms`` as closed.
-
-        Cost: the reads of a merge and of `clean`.
-        """
-        validate_int("max_bytes", max_bytes, least=1)
-        return cleaning.plan_cleaning(self._context, force=force, max_bytes=max_bytes, roll_idle=roll_idle)
-
-    @_spark_operation
-    def clean(
-        self, *, dry_run: bool = False, force: bool = False, max_bytes: int | None = None, roll_idle: bool = False
-    ) -> Cleaned:
+    def clean(self, *, dry_run: bool = False, force: bool = False, max_bytes: int | None = None) -> Cleaned:
         """Compact the log: remove superseded records, expired tombstones and unkeyed records from closed segments.
 
         The rules follow Kafka's log cleaner (KIP-58, KIP-354, KIP-534). New records are merged first, and
         ``cleanup.policy=delete`` then drops old segments. A partition is compacted if it exceeds
         ``min.cleanable.dirty.ratio`` or ``max.compaction.lag.ms``, up to the active segment or the first segment within
         ``min.compaction.lag.ms``. Live rows, offsets, record order and the log end do not change.
+
+        An active segment that is older than ``segment.ms`` is closed first. In Kafka only an append closes it, so an
+        idle partition's last segment would never be cleaned.
 
         The first clean to keep a tombstone sets its delete horizon (``delete.retention.ms``). A clean at or after that
         time removes it from the log and the latest table. If the ordering rule compares versions, the deleted key's
@@ -1480,8 +1464,6 @@ class Topic(Discoverable):
             force: Ignore the dirty ratio. The active segment and ``min.compaction.lag.ms`` are still respected.
             max_bytes: The maximum size of dirty segments to clean, dirtiest partition first. At least one segment is
                 cleaned. Previously cleaned segments do not count, but are rewritten if they have superseded records.
-            roll_idle: First close active segments older than ``segment.ms``. Otherwise, as in Kafka, only an append
-                closes a segment, so an idle partition's last segment is never cleaned. The CLI and jobs enable this.
 
         Returns:
             What was removed from each partition and segment or why it was skipped, and the tombstone counts. A failed
@@ -1499,10 +1481,10 @@ class Topic(Discoverable):
         and one MERGE for tombstones. Appends can run concurrently, but may have to be retried while old segments are
         dropped.
         """
-        if dry_run:
-            return self.plan_cleaning(force=force, max_bytes=max_bytes, roll_idle=roll_idle)
         validate_int("max_bytes", max_bytes, least=1)
-        return cleaning.clean_log(self._context, force=force, max_bytes=max_bytes, roll_idle=roll_idle)
+        if dry_run:
+            return cleaning.preview_clean(self._context, force=force, max_bytes=max_bytes)
+        return cleaning.clean_log(self._context, force=force, max_bytes=max_bytes)
 
     @_spark_operation
     def roll(self) -> Rolled:

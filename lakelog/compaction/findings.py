@@ -29,11 +29,8 @@ MAX_SEGMENTS = 256
 MAX_COMMITS = 200
 
 
-def save_findings(log: TopicLog, version: int, *, expiry: int | None) -> dict[str, Any] | None:
-    """Return the findings at a version of the log as JSON values, or None if reading them again is the better choice.
-
-    Release 0.9.0 needs the next ``expiry`` among them.
-    """
+def save_findings(log: TopicLog, version: int) -> dict[str, Any] | None:
+    """Return the findings at a version of the log as JSON values, or None if reading them again is better."""
     if is_local(log.spark, log.table) and can_skip_spark(log.spark, locate(log.spark, log.table)):
         return None
     bronze = commit_cache.find_in_run(log.table, version)
@@ -51,7 +48,6 @@ def save_findings(log: TopicLog, version: int, *, expiry: int | None) -> dict[st
         "version": version,
         "segments": {str(index): [list(astuple(item)) for item in listed] for index, listed in segments.items()},
         "checkpoints": {str(index): [epoch, item.to_json()] for index, (epoch, item) in checkpoints.items()},
-        "expiry": expiry,
     }
 
 

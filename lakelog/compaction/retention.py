@@ -129,15 +129,6 @@ def advance_log_start(
             return truncate.finish(log, known, intent, now=now)
 
 
-def has_leftover_records(log: TopicLog, end: LogEnd) -> bool:
-    """Return whether a log with the ``delete`` policy has records below its start offset.
-
-    Older lakelog versions left such records behind when interrupted.
-    """
-    moved = {index: tail.state.start for index, tail in end.tails.items() if tail.state.start > tail.state.origin}
-    return log.config.policy("delete") and _count_below_starts(log, moved) > 0
-
-
 def count_records_below(log: TopicLog, partition: int, start: int) -> int:
     """Count a partition's records below an offset."""
     return _count_below_starts(log, {partition: start})

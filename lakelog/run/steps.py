@@ -292,14 +292,14 @@ def clean(work: RunContext, on_progress: ProgressCallback) -> StepResult:
         work.schedule["idle_until"] = idle.until
         work.checked = idle.versions
         work.schedule["expiry"] = idle.expiry._asdict()
-        if (found := save_findings(work.reader.log, idle.versions[0], expiry=idle.expiry.at)) is not None:
+        if (found := save_findings(work.reader.log, idle.versions[0])) is not None:
             work.schedule["cleaning"] = found
         result = idle.plan
     else:
         with commit_cache.read_afresh():
             context = work.start_spark()._context
             with translate_crashes():
-                result = cleaning.clean_log(context, force=False, max_bytes=None, roll_idle=True, may_postpone=True)
+                result = cleaning.clean_log(context, force=False, max_bytes=None, may_postpone=True)
     if not is_due(result):
         reasons = ", ".join(f"{partition.partition}: {partition.reason}" for partition in result.partitions)
         return StepResult(

@@ -26,7 +26,7 @@ def test_failed_partition_is_excluded_from_counts(lake: Lake, clock: Clock, monk
     topic.append([{"key": b"e", "value": b"4" * 20, "partition": partition} for partition in (0, 1)])
     topic.append([{"key": b"z", "value": b"5" * 20, "partition": partition} for partition in (0, 1)])
     clock.now += DAY
-    planned = topic.plan_cleaning()
+    planned = topic.clean(dry_run=True)
     assert (planned.records, planned.expired) == (4, 2), "the earlier e and the tombstone, per partition"
     rewrite, asked = cleaner_rewrite.rewrite, []
 
@@ -77,7 +77,7 @@ def test_unreadable_partition_does_not_stop_others(lake: Lake, clock: Clock) -> 
     clock.tick(1)
     (closed,) = list_data_files(Path(lake.root, "t", "bronze", "partition=0", "segment=1"))
     closed.write_bytes(b"garbage")
-    planned = topic.plan_cleaning(force=True)
+    planned = topic.clean(dry_run=True, force=True)
     result = topic.clean(force=True)
     assert {**planned.to_dict(), "dry_run": False} == result.to_dict()
     failed, cleaned = result.partitions

@@ -86,7 +86,7 @@ def test_clean_keeps_only_winners_and_active_segment(lake: Lake, clock: Clock, s
     before = fold(rows, versioned=versioned)
     ends = {part.partition: part.log_end_offset for part in topic.status().partitions}
 
-    planned = topic.plan_cleaning()
+    planned = topic.clean(dry_run=True)
     cleaned = topic.clean()
 
     assert {**planned.to_dict(), "dry_run": False} == cleaned.to_dict(), "the dry run matches the real run"
@@ -185,15 +185,14 @@ def test_cli_and_job_roll_idle_segments(
 
 
 @pytest.mark.long
-def test_roll_idle_cleans_old_active_segment(lake: Lake, clock: Clock) -> None:
+def test_clean_closes_an_old_active_segment(lake: Lake, clock: Clock) -> None:
     topic = lake.create_topic("t", config={**AT_ONCE, "segment.ms": str(DAY)})
     topic.append([{"key": b"a", "value": b"1"}, {"key": b"a", "value": b"2"}])
     assert topic.clean().records == 0, "the active segment is never cleaned"
     clock.tick(DAY + 1)
 
-    assert topic.clean(force=True).records == 0, "as in Kafka, only an append closes an old segment by default"
-    planned = topic.plan_cleaning(roll_idle=True)
-    cleaned = topic.clean(roll_idle=True)
+    planned = topic.clean(dry_run=True)
+    cleaned = topic.clean()
 
     assert {**planned.to_dict(), "dry_run": False} == cleaned.to_dict()
     assert cleaned.records == 1

@@ -54,7 +54,7 @@ def test_clean_resumes_after_failed_commit(
         return rewrite(log, removals, end, run)
 
     monkeypatch.setattr(cleaner_rewrite, "rewrite", counted)
-    planned, cleaned = topic.plan_cleaning(), topic.clean()
+    planned, cleaned = topic.clean(dry_run=True), topic.clean()
     (failed,) = cleaned.partitions
     assert (planned.records, cleaned.records, failed.error, failed.to_dirty) == (4, 2, "Commit conflict.", 0)
     assert [offset for _, offset, _ in read_log(topic)] == [2, 3, 4, 5, 6], "the first commit is kept"
@@ -117,7 +117,7 @@ def test_bounded_cleans_match_unbounded_clean(lake: Lake) -> None:
         fill_segments(topic, "a", "b", "a", "c", "b", "a")
     cleaned, steps = whole.clean(), []
     while not steps or any(part.selected for part in steps[-1].partitions):
-        planned = bounded.plan_cleaning(max_bytes=90)
+        planned = bounded.clean(dry_run=True, max_bytes=90)
         steps.append(bounded.clean(max_bytes=90))
         assert {**planned.to_dict(), "dry_run": False} == steps[-1].to_dict()
         dirty = [
@@ -172,7 +172,7 @@ def test_cleaner_metrics_before_and_after_clean(lake: Lake, clock: Clock, monkey
     with monkeypatch.context() as patched:
         patched.setattr("lakelog.compaction.removals.build_segment_filter", unwanted)
         patched.setattr(version_retention.bronze, "read_records", unwanted)
-        assert (topic.clean().records, topic.plan_cleaning().records) == (0, 0)
+        assert (topic.clean().records, topic.clean(dry_run=True).records) == (0, 0)
     assert read_versions(lake.root, "t") == tables, "a clean with nothing to do writes nothing"
 
     clock.tick(DAY)
@@ -182,7 +182,7 @@ def test_cleaner_metrics_before_and_after_clean(lake: Lake, clock: Clock, monkey
     topic.roll()
     clock.tick(5000)
     assert told() == CleaningStatus(43, round(21 / 43, 6), 4000, 1, **{**after, "cleaned_age_ms": DAY + 5000})
-    planned, cleaned = topic.plan_cleaning(), topic.clean()
+    planned, cleaned = topic.clean(dry_run=True), topic.clean()
     figures |= {"max-dirty-percent": 48, "max-compaction-delay-secs": 4, "time-since-last-run-ms": DAY + 5000}
     assert (planned.metrics, cleaned.metrics, cleaned.partitions[0].reason) == (figures, figures, "max-compaction-lag")
     assert (cleaned.records, cleaned.expired, read_log(topic)) == (2, 1, [(0, 3, b"a")])

@@ -165,7 +165,7 @@ def test_clean_finishes_pending_restore_first(lake: Lake, clock: Clock, monkeypa
     run_interrupted(lake, "truncate", 3, monkeypatch)
     assert topic.status().intent is not None, "the restore is pending"
     clock.tick(3 * DAY)
-    cleaned = lake.topic("t").clean(roll_idle=True)
+    cleaned = lake.topic("t").clean()
     topic = lake.topic("t")
     assert (topic.status().intent, topic.status().epoch, latest(topic)) == (None, 1, wanted(MERGED))
     assert cleaned.past_retention == sum(map(len, MERGED.values())), (
@@ -201,28 +201,6 @@ def test_next_write_finishes_interrupted_removal(lake: Lake, clock: Clock, monke
         assert topic.start().offsets == {0: start}
         topic.append([{"key": b"e", "value": b"1"}])
         assert (topic.status().intent, topic.verify().problems) == (None, [])
-
-
-@pytest.mark.soak
-@pytest.mark.parametrize("verb", ["clean", "delete_records"])
-def test_leftovers_below_log_start_are_removed(lake: Lake, verb: str) -> None:
-    """An older lakelog moved the log start without an intent, and was interrupted before removing the records."""
-    topic = lake.create_topic("t", config={"cleanup.policy": "compact,delete"})
-    topic.append([{"key": b"%d" % number, "value": b"1"} for number in range(4)])
-    topic.merge()
-    end = read_log_end(topic.log, pin=True)
-    assert state.change_state(
-        topic.log, end, {0: end.tails[0].state.next("b", start=3, cleaned=3, deletes_from=3)}, "retention", now=0
-    )
-    assert topic.verify().problems == ["partition 0: offset 0 is below the log start offset 3"]
-    if verb == "clean":
-        topic.clean()
-    else:
-        assert topic.delete_records(0, 3).records == 3
-    version = topic.status().bronze_version
-    assert (topic.verify().problems, topic.read().count()) == ([], 1)
-    topic.clean()
-    assert (topic.delete_records(0, 3).records, topic.status().bronze_version) == (0, version)
 
 
 @pytest.mark.long

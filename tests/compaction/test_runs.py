@@ -66,7 +66,7 @@ def test_an_explicit_clean_does_not_wait(lake, clock):
     topic.append([{"key": key % 9, "value": key} for key in range(10)])
     clock.tick(8 * DAY)
     assert run_clean(lake) == "postponed"
-    assert topic.clean(roll_idle=True).records == 1
+    assert topic.clean().records == 1
 
 
 def test_daily_runs_in_a_catalog_read_no_data_file_until_a_clean(spark, clock, monkeypatch):

@@ -140,7 +140,7 @@ def check_expired_tombstones(pair):
     topic = pair.ours.topic
     topic.configure({"segment.ms": 1, "delete.retention.ms": 0})
     # The first clean sets the delete horizon.
-    assert sum(topic.clean(force=True, roll_idle=True).expired for _ in range(2)) >= 2
+    assert sum(topic.clean(force=True).expired for _ in range(2)) >= 2
     topic.configure({"segment.ms": None})
     pair.apply(update(11, "late", 4))
     topic.configure({"tombstone.version.retention.ms": 0})

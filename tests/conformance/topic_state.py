@@ -147,7 +147,7 @@ class StateReader:
         )
 
     def _first_dirty(self, topic: Topic) -> dict[int, int]:
-        return {part.partition: part.from_dirty for part in topic.plan_cleaning().partitions}
+        return {part.partition: part.from_dirty for part in topic.clean(dry_run=True).partitions}
 
     def _segments(self) -> dict[int, list[int]]:
         """List the base offsets of the non-empty segments, by partition."""

@@ -135,7 +135,7 @@ def test_idle_topics_with_the_spark_reader(lake, tmp_path, monkeypatch):
     assert [(report.lease, report.counts, report.recorded) for report in reports] == [(2, {}, True)] * 2
     print(f"Spark jobs of each idle topic: {jobs}")
     assert len(jobs) == 2 and max(jobs) <= 4
-    assert reports[1].step("clean").report == lake.topic("b").plan_cleaning(roll_idle=True).to_dict()
+    assert reports[1].step("clean").report == lake.topic("b").clean(dry_run=True).to_dict()
 
 
 @pytest.mark.long

@@ -160,7 +160,7 @@ def test_the_next_process_gets_the_cleaners_findings_from_the_report(catalog, cl
         patch.setattr(segments, "_read_appended_segments", lambda *args: pytest.fail("read the segments"))
         assert run_in_new_process() == ["append", "merge"]
     (carried,) = [step.report for step in orders.report.steps if step.step == "clean"]
-    assert carried == orders.topic.plan_cleaning(roll_idle=True).to_dict()
+    assert carried == orders.topic.clean(dry_run=True).to_dict()
 
     clock.tick(6000)
     assert run_in_new_process() == ["clean"]

@@ -107,7 +107,7 @@ def test_publishes_a_delete_whose_tombstone_has_expired(lake, clock, tmp_path):
     put(customers, k1=None)
     for _ in range(2):
         clock.tick(8 * DAY)
-        customers.clean(force=True, roll_idle=True)
+        customers.clean(force=True)
     assert customers.status().tombstones == 0
     copy = Lake(lake.spark, str(shutil.copytree(lake.root, tmp_path / "copy")), clock=clock).topic("customers")
     assert summarize(customers.publish()) == ("incremental", 0, 0, 1)

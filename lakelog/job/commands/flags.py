@@ -200,7 +200,7 @@ class CleanFlags(Flags):
         """Clean a topic."""
         if self.roll:
             topic.roll()
-        return topic.clean(dry_run=self.dry_run, force=self.force, max_bytes=self.max_bytes, roll_idle=True)
+        return topic.clean(dry_run=self.dry_run, force=self.force, max_bytes=self.max_bytes)
 
 
 @dataclass(frozen=True)

@@ -47,7 +47,7 @@ OPERATIONS = {
         Operation("revert_before_dump", "dumped", revert, equals_dump),
         Operation("maintain", "named", lambda lake: lake.topic("t").maintain(), is_maintained),
         Operation("clean", "segments", lambda lake: lake.topic("t").clean(force=True), is_cleaned),
-        Operation("expire", "expiring", lambda lake: lake.topic("t").clean(roll_idle=True), is_expired),
+        Operation("expire", "expiring", lambda lake: lake.topic("t").clean(), is_expired),
         Operation("erase", "named", lambda lake: lake.topic("t").erase(keys=[b"a", b"nobody"]), is_erased),
         Operation("export", "sound", exported, is_exported),
         Operation("import", "exported", imported, is_imported),

@@ -25,15 +25,14 @@ LOGGER = logging.getLogger("lakelog")
 
 
 @survives_lost_executors
-def plan_cleaning(context: TopicContext, *, force: bool, max_bytes: int | None, roll_idle: bool) -> Cleaned:
+def preview_clean(context: TopicContext, *, force: bool, max_bytes: int | None) -> Cleaned:
     """Return what `clean_log` would do now, without writing anything."""
     context.refresh()
     log = context.log
     now = context.clock()
     state = read_progress(log)
     end = read_log_end(log, pin=True)
-    if roll_idle:
-        end = simulate_roll(end, lambda tail: is_old(tail, log.config.roll_ms(), now))
+    end = simulate_roll(end, lambda tail: is_old(tail, log.config.roll_ms(), now))
     moves = retention.plan_retention(log, end, read_log_holds(context), now=now)
     rows = clean.load_winners(log, state, end, ahead=True)
     planned = clean.plan(log, end, rows, end.ends(), starts=moves.starts, force=force, max_bytes=max_bytes, now=now)
@@ -51,27 +50,24 @@ def confirm_clean(context: TopicContext, *, horizon_ms: int, known: KnownExpiry 
     )
 
 
-def clean_log(
-    context: TopicContext, *, force: bool, max_bytes: int | None, roll_idle: bool, may_postpone: bool = False
-) -> Cleaned:
+def clean_log(context: TopicContext, *, force: bool, max_bytes: int | None, may_postpone: bool = False) -> Cleaned:
     """Compact the log: remove superseded records, expired tombstones and unkeyed records from closed segments.
 
     With ``may_postpone``, as in a run, a partition that would lose few records waits for ``max.compaction.lag.ms``.
     """
-    known = context.prepare_write(pin=True)
+    context.prepare_write(pin=True)
     merge_all(context)
     log = context.log
     now = context.clock()
-    if roll_idle:
-        roll(log, lambda tail: is_old(tail, log.config.roll_ms(), now), now=now)
-        known = context.prepare_write(pin=True)
+    roll(log, lambda tail: is_old(tail, log.config.roll_ms(), now), now=now)
+    known = context.prepare_write(pin=True)
     end = read_log_end(log, pin=True, known=known)
     before = end.starts()
     moves = retention.plan_retention(log, end, read_log_holds(context), now=now)
     state = read_progress(log, from_rows=True)
     # Segments with records appended since the merge are left for the next clean.
     starts = {index: start if start <= state.next[index] else before[index] for index, start in moves.starts.items()}
-    if starts != before or retention.has_leftover_records(log, end):
+    if starts != before:
         retention.advance_log_start(log, end, starts, state.next, now=now)
         # Read the progress after the log end, so that it reflects a restore that runs in between.
         end = read_log_end(log, pin=True)
