@@ -658,7 +658,7 @@ class Topic(Discoverable):
         )
 
     @_spark_operation
-    def publish(self, *, overwrite: bool = False) -> Published:
+    def publish(self, *, overwrite: bool = False, audit: bool = True) -> Published:
         """Apply everything merged since the last publish to the table named by ``publish.table``, in one commit.
 
         The published table is a plain Delta table with the columns of the key and value, and only the live rows. It is
@@ -667,6 +667,7 @@ class Topic(Discoverable):
 
         Args:
             overwrite: Compare all rows, and discard the changes that other writers made to the tables.
+            audit: First check the rows against the topic's table suite, if it has one, as a run does.
 
         Returns:
             The ``table``, its ``version``, and the numbers of rows ``inserted``, ``updated`` and ``deleted``. If
@@ -674,6 +675,7 @@ class Topic(Discoverable):
 
         Raises:
             InvalidConfig: Neither ``publish.table`` nor ``publish.history.table`` is set.
+            GateFailed: The rows fail the audit. Readers keep the earlier ones.
             Refused: Another writer changed the table (PUBLISHED_TABLE_CHANGED), it has rows that this topic did not
                 publish (TABLE_NOT_MANAGED), one of its constraints rejects a row (PUBLISH_REJECTED), or a key is live
                 in several partitions (DUPLICATE_KEY).
@@ -685,7 +687,7 @@ class Topic(Discoverable):
         Cost: reads the merged rows and runs one MERGE. After a restore, rebuild, repair or erasure, it first compares
         both tables. With nothing to publish, it starts no Spark job on a local lake.
         """
-        return publishing.publish_topic(self._context, overwrite=overwrite)
+        return publishing.publish_newest(self._context, overwrite=overwrite, audit=audit)
 
     # ---- reading the latest table ----
 

@@ -23,7 +23,7 @@ def publish(
 ) -> None:
     """Update the plain Delta tables named by publish.table and publish.history.table.
 
-    Unlike run, this does not audit the rows first.
+    As in a run, rows that fail the topic's table suite are not published, and the exit code is then 3.
     """
     from lakelog.publishing.target import is_published
 
@@ -31,7 +31,7 @@ def publish(
         call,
         topic,
         all,
-        lambda target: target.publish(overwrite=flags.overwrite),
+        flags.publish,
         print_published,
         activity="publishing",
         json_key="published",

@@ -80,7 +80,17 @@ def publish_audited(context: TopicContext) -> Published | None:
     """
     if not target.is_published(context.log):
         return None
-    return publish_topic(context, version=require_audit(context) if state.is_due(context.log) else None)
+    return publish_newest(context)
+
+
+def publish_newest(context: TopicContext, *, overwrite: bool = False, audit: bool = True) -> Published:
+    """Publish the newest version. With ``audit``, it must first pass the topic's table suite."""
+    version = None
+    if audit:
+        context.refresh()
+        if suite_loader.load_gate_suite(context.log, "table") and (overwrite or state.is_due(context.log)):
+            version = require_audit(context)
+    return publish_topic(context, version=version, overwrite=overwrite)
 
 
 def require_audit(context: TopicContext) -> int | None:

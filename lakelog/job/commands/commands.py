@@ -21,6 +21,7 @@ from lakelog.job.commands.flags import (
     EraseFlags,
     MaintainFlags,
     MergeFlags,
+    PublishFlags,
     ResumeFlags,
     RunFlags,
     VerifyFlags,
@@ -283,7 +284,7 @@ def _publish(work: JobContext) -> Outcome:
     return _run_on_topics(
         work,
         "published",
-        lambda topic: topic.publish(overwrite=work.given.overwrite),
+        PublishFlags.of(vars(work.given)).publish,
         lambda topic: is_published(topic.log),
     )
 

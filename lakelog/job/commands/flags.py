@@ -13,7 +13,7 @@ from lakelog.model.options import Option, list_options, option, select_fields
 if TYPE_CHECKING:
     from lakelog.api.base_lake import BaseLake
     from lakelog.api.topic import Topic
-    from lakelog.model.results import Cleaned, Maintained, Merged, Repaired, Verified
+    from lakelog.model.results import Cleaned, Maintained, Merged, Published, Repaired, Verified
     from lakelog.run.preparation import RunOptions
 
 F = TypeVar("F", bound="Flags")
@@ -177,6 +177,11 @@ class PublishFlags(Flags):
     """The options of ``publish``."""
 
     overwrite: bool = flag(False, "Compare all rows, and discard the changes of other writers.")
+    no_audit: bool = flag(False, "Publish the rows even if they would fail the topic's table suite.")
+
+    def publish(self, topic: Topic) -> Published:
+        """Publish a topic."""
+        return topic.publish(overwrite=self.overwrite, audit=not self.no_audit)
 
 
 @dataclass(frozen=True)

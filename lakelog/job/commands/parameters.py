@@ -112,7 +112,7 @@ def _build_parser() -> Parser:
     add_command("resume", "Let runs load a paused topic again.", all=EVERY_TOPIC)
     add_command("check", "Audit the latest table with the topic's expectations.", all=EVERY_TOPIC)
     add_command(
-        "publish", "Update the published table, without an audit.", all="every topic that has a published table"
+        "publish", "Audit the rows, and update the published table.", all="every topic that has a published table"
     )
     add_command("clean", "Merge, then remove superseded and expired records from the log.", all=EVERY_TOPIC)
     add_command("maintain", "Optimize and vacuum the tables, preserving retained snapshots.", all=EVERY_TOPIC)
