@@ -13,7 +13,7 @@ from lakelog.cli.console.context import CommandContext, Engine, TopicsOrAll, reg
 from lakelog.cli.console.status import TopicFailure, describe_state, print_status, read_each_topic
 from lakelog.cli.console.topic_list import All, Topics, require_names_or_all, run_on_names, run_on_topics
 from lakelog.errors import InvalidRequest
-from lakelog.job.commands.flags import CheckFlags, VerifyFlags
+from lakelog.job.commands.flags import CheckFlags, RepairFlags, VerifyFlags
 from lakelog.model.hints import cli_hint
 from lakelog.model.text import format_count
 
@@ -151,13 +151,31 @@ def verify(
     """Check a topic's integrity by recomputing it from the log.
 
     Detects lost files, commits made outside lakelog, invalid offsets, and incorrect latest or published rows.
+    It never writes.
+    """
+    run_on_topics(
+        call, topic, all, flags.verify, output.print_verified, activity="verifying", json_key="verified", writing=False
+    )
+
+
+@register_command(commands, example="lakelog repair orders --dry-run")
+def repair(
+    call: CommandContext,
+    topic: Topics = None,
+    all: All = False,
+    *,
+    flags: RepairFlags,
+) -> None:
+    """Fix the problems that verify finds.
+
+    Derives what one table has lost from the others. A step that would lose data needs --confirm.
     """
     from lakelog.cli.console import root
 
     require_names_or_all(topic, all)
     first = topic[:1] if topic else ()
     # The usual checks would reject a lake that has lost a log, or its list of topics.
-    is_repairable = flags.repair and root.has_topic_tables(call.settings(), first)
+    is_repairable = root.has_topic_tables(call.settings(), first)
     lake = call.start_spark(call.settings()) if is_repairable else call.lake(first)
     names = topic or flags.list_topics(lake)
     run_on_names(
@@ -165,8 +183,8 @@ def verify(
         lake,
         names,
         flags.bind(lake, names),
-        output.print_repaired if flags.repair else output.print_verified,
+        output.print_repaired,
         all=all,
-        activity="verifying and repairing" if flags.repair and not flags.dry_run else "verifying",
-        json_key=flags.json_key,
+        activity="verifying" if flags.dry_run else "verifying and repairing",
+        json_key="repaired",
     )

@@ -198,7 +198,7 @@ def verify_hint(topic: str | None = None) -> str:
 def repair_hint(topic: str | None = None) -> str:
     """Return the call or command that repairs a topic."""
     topic = topic or get_hinted_topic()
-    return command_hint("repair()", "verify", topic, repair=True)
+    return command_hint("repair()", "repair", topic)
 
 
 def lake_repair_hint(topic: str | None = None, **flags: bool) -> str:
@@ -206,8 +206,8 @@ def lake_repair_hint(topic: str | None = None, **flags: bool) -> str:
     topic = topic or get_hinted_topic()
     call = f"lake.repair({', '.join([repr(topic), *(f'{name}=True' for name in flags)])})"
     if topic == "TOPIC":
-        return command_hint(call, "verify", all=True, repair=True, **flags)
-    return command_hint(call, "verify", topic, repair=True, **flags)
+        return command_hint(call, "repair", all=True, **flags)
+    return command_hint(call, "repair", topic, **flags)
 
 
 def describe_repair_choice(topic: str) -> str:

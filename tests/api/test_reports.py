@@ -45,7 +45,7 @@ def test_dry_runs_on_a_damaged_log(lake, cli):
     topic.append([{"id": 2, "v": "b"}])
     topic.restore(version)
     lake.spark.sql(f"RESTORE TABLE delta.`{lake.root}/t/bronze` TO VERSION AS OF {log_version}")
-    assert cli(f"--root {lake.root} verify t --repair --dry-run").code == Damaged.exit_code
+    assert cli(f"--root {lake.root} repair t --dry-run").code == Damaged.exit_code
     assert (topic.restore(version, dry_run=True).epoch, topic.restore(version).epoch) == (2, 2)
 
 

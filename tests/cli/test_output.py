@@ -65,7 +65,7 @@ def test_status_lists_damaged_topic_with_others(here: Path, cli: Cli, spark: Spa
     assert details[1].startswith("a: storage ")
     assert "0: [0, " in details[2] and "1: [0, " in details[2]
     assert answer.err.startswith("Error (DAMAGED): ") and answer.err.count("\n") == 1
-    assert "`lakelog verify b --repair`" in answer.err
+    assert "`lakelog repair b`" in answer.err
     entries = json.loads(cli("status --json").out)["topics"]
     assert [(entry["topic"], entry.get("error"), entry.get("records")) for entry in entries] == [
         ("a", None, 1),

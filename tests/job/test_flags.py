@@ -71,10 +71,10 @@ def test_clean_job_rolls_first(topic):
     assert [call[0] for call in topic.method_calls] == ["roll", "clean"]
 
 
-def test_verify_job_repairs(topic, capsys):
+def test_repair_job(topic, capsys):
     topic.repair.return_value = Repaired("orders", ["a row is wrong"], ["rebuilt"], 1, {0: 3}, 3, 7)
 
-    assert run("verify", ["--topic=orders", "--repair"]) == 0
+    assert run("repair", ["--topic=orders"]) == 0
     assert json.loads(capsys.readouterr().out)["done"] == ["rebuilt"]
     topic.repair.assert_called_once_with("orders", dry_run=False, confirm=False, rewind=False)
 
@@ -84,7 +84,7 @@ def test_verify_job_repairs(topic, capsys):
     [
         ("merge", ["--topic=orders", "--accept=f00d"], "--accept requires"),
         ("merge", ["--all", "--accept=f00d", "--reason=a sale"], "--accept requires"),
-        ("verify", ["--topic=orders", "--dry-run"], "--dry-run requires --repair"),
+        ("verify", ["--topic=orders", "--dry-run"], "Unrecognized arguments: --dry-run"),
         ("clean", ["--topic=orders", "--dry-run", "--roll"], "cannot be combined"),
     ],
 )

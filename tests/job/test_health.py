@@ -15,7 +15,7 @@ from deltalake import write_deltalake
 from lakelog import Damaged, InvalidRequest, Lake
 from lakelog.api.base_lake import system_clock
 from lakelog.cli.console.failure import convert_failure
-from lakelog.job.commands.flags import VerifyFlags
+from lakelog.job.commands.flags import RepairFlags
 from lakelog.recovery.repair import damage, lost_tables
 from lakelog.run.interrupt import to_lakelog_error
 from lakelog.run.leases import lease, runs_table
@@ -54,7 +54,7 @@ def test_unreadable_reports_are_not_ok(stored, cli):
     record_run(stored, "first")
     find_data_file(Path(stored.root, "_lakelog/runs")).unlink()
     assert read_state(cli, stored) == "unreadable"
-    assert find_commands(cli(f"--root {stored.root} status").err, "verify --all --repair")
+    assert find_commands(cli(f"--root {stored.root} status").err, "repair --all")
 
 
 @pytest.mark.parametrize("name", ["streams", "versions"])
@@ -93,8 +93,8 @@ def test_lake_of_an_earlier_release_is_not_damaged(release, tmp_path):
 
 
 def test_shared_loss_uses_up_the_confirmation(stored, monkeypatch):
-    monkeypatch.setattr(VerifyFlags, "verify", lambda flags, lake, name: flags.confirm)
-    flags = VerifyFlags(repair=True, confirm=True)
+    monkeypatch.setattr(RepairFlags, "repair", lambda flags, lake, name: flags.confirm)
+    flags = RepairFlags(confirm=True)
     record_run(stored, "first")
     assert list(map(flags.bind(stored, "ab"), "ab")) == [True, True]
     find_data_file(Path(stored.root, "_lakelog/runs")).unlink()

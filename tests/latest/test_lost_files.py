@@ -44,7 +44,7 @@ def test_missing_file_is_reported_and_rebuild_fixes_it(lake: Lake, cli: Callable
         answer = cli(
             f"--root {lake.root} {command.replace(' ', ' orders ', 1) if ' ' in command else f'{command} orders'}"
         )
-        assert (answer.code, f"run `lakelog --root {lake.root} verify orders --repair`." in answer.err) == (
+        assert (answer.code, f"run `lakelog --root {lake.root} repair orders`." in answer.err) == (
             70,
             True,
         ), answer

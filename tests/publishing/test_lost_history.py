@@ -282,7 +282,7 @@ def test_lost_log_file_stops_the_history_until_a_repair_has_listed_the_periods(l
     published = list_periods(plans)
     find_data_file(Path(plans.bronze.path)).unlink()
 
-    said = run(cli, f"--root {lake.root} verify plans --repair --confirm", code=70).err
+    said = run(cli, f"--root {lake.root} repair plans --confirm", code=70).err
     assert "key 1 from 2024-01-01 to 2024-01-05, key 2 from 2024-01-01 to 2024-01-07" in " ".join(said.split())
     plans.refresh()
     with pytest.raises(Damaged, match="has 2 periods"):

@@ -20,7 +20,7 @@ SECTIONS: Mapping[str, Sequence[str]] = {
     "Load data": ("append", "sync", "merge", "publish", "pause", "resume"),
     "Query": ("latest", "get", "history", "shell", "explain", "what-if"),
     "Consume the log": ("read", "changes", "commit", "lag"),
-    "Validate": ("check", "quarantine", "verify", "compare"),
+    "Validate": ("check", "quarantine", "verify", "repair", "compare"),
     "Snapshot and restore": ("versions", "loads", "snapshot", "restore"),
     "Compact and remove data": ("clean", "maintain", "truncate", "erase"),
 }

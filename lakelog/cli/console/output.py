@@ -273,7 +273,7 @@ def print_verified(result: Verified) -> None:
             f" offset {expected} expected, {actual} found"
         )
     if result.differences:
-        print_message(f"To rebuild the latest table, run {cli_hint('verify', result.topic, repair=True)}.")
+        print_message(f"To rebuild the latest table, run {cli_hint('repair', result.topic)}.")
     for warning in result.warnings:
         print_message(f"Warning: {warning}")
     if result.unproved is not None:

@@ -140,7 +140,7 @@ def explain_not_a_lake(root: str, folder: Path) -> Diagnosis:
         return Diagnosis(
             f"{root} is no longer a lake: it contains the topic {topics[0]}, but _lakelog/runs, which lists the topics,"
             " is missing.",
-            f"Run {cli_hint('verify', all=True, repair=True)} to list them again.",
+            f"Run {cli_hint('repair', all=True)} to list them again.",
         )
     inside = sorted(entry.name for entry in _list_directory(folder) if is_lake(entry))
     if inside:

@@ -22,6 +22,7 @@ from lakelog.job.commands.flags import (
     MaintainFlags,
     MergeFlags,
     PublishFlags,
+    RepairFlags,
     ResumeFlags,
     RunFlags,
     VerifyFlags,
@@ -309,12 +310,16 @@ def _erase(work: JobContext) -> Outcome:
 
 
 def _verify(work: JobContext) -> Outcome:
-    flags = VerifyFlags.of(vars(work.given))
+    return _run_on_topics(work, "verified", VerifyFlags.of(vars(work.given)).verify)
+
+
+def _repair(work: JobContext) -> Outcome:
+    flags = RepairFlags.of(vars(work.given))
     if work.given.all:
         names = flags.list_topics(work.lake)
         outcomes = apply_to_topics(names, flags.bind(work.lake, names))
-        return _report_outcomes(outcomes, flags.json_key)
-    return _report_result(flags.verify(work.lake, work.given.topic))
+        return _report_outcomes(outcomes, "repaired")
+    return _report_result(flags.repair(work.lake, work.given.topic))
 
 
 def _doctor(work: JobContext) -> Outcome:
@@ -346,6 +351,7 @@ _COMMANDS: dict[str, Callable[[JobContext], Outcome]] = {
     "maintain": _maintain,
     "erase": _erase,
     "verify": _verify,
+    "repair": _repair,
     "compare": _compare,
     "doctor": _doctor,
 }

@@ -236,41 +236,38 @@ class EraseFlags(Flags):
 class VerifyFlags(Flags):
     """The options of ``verify``."""
 
-    repair: bool = flag(False, "Fix problems: derive what one table has lost from the others.")
     sample: float = flag(1.0, "Fraction of the keys to recompute, above 0 and at most 1.", metavar="FRACTION")
-    dry_run: bool = flag(False, "With --repair, show the steps without taking them.")
-    confirm: bool = flag(False, "With --repair, accept the losses that it has listed. Further losses stop it again.")
-    rewind: bool = flag(False, "With --repair, drop the changes that an older log lacks, instead of keeping them.")
 
-    def __post_init__(self) -> None:
-        for name, is_set in {"--dry-run": self.dry_run, "--confirm": self.confirm, "--rewind": self.rewind}.items():
-            if is_set and not self.repair:
-                raise InvalidRequest(f"{name} requires --repair. Without it, verify never writes.")
+    def verify(self, topic: Topic) -> Verified:
+        """Verify a topic."""
+        return topic.verify(sample=self.sample)
 
-    @property
-    def json_key(self) -> str:
-        """The JSON field that lists the results of several topics."""
-        return "repaired" if self.repair else "verified"
 
-    def verify(self, lake: BaseLake, name: str) -> Verified | Repaired:
-        """Verify or repair a topic. One that needs a repair may be impossible to open."""
-        if self.repair:
-            return lake.repair(name, dry_run=self.dry_run, confirm=self.confirm, rewind=self.rewind)
-        return lake.topic(name).verify(sample=self.sample)
+@dataclass(frozen=True)
+class RepairFlags(Flags):
+    """The options of ``repair``."""
 
-    def bind(self, lake: BaseLake, names: Sequence[str]) -> Callable[[str], Verified | Repaired]:
-        """Return `verify` for each of these topics. A loss that they share uses up the confirmation for them all."""
+    dry_run: bool = flag(False, "Show the steps without taking them.")
+    confirm: bool = flag(False, "Accept the losses that the repair has listed. Further losses stop it again.")
+    rewind: bool = flag(False, "Drop the changes that an older log lacks, instead of keeping them.")
+
+    def repair(self, lake: BaseLake, name: str) -> Repaired:
+        """Repair a topic, which may be impossible to open."""
+        return lake.repair(name, dry_run=self.dry_run, confirm=self.confirm, rewind=self.rewind)
+
+    def bind(self, lake: BaseLake, names: Sequence[str]) -> Callable[[str], Repaired]:
+        """Return `repair` for each of these topics. A loss that they share uses up the confirmation for them all."""
         from lakelog.api.operations.repair.lake import has_shared_losses
 
         is_shared = self.confirm and len(names) > 1 and has_shared_losses(lake._context)
         later = replace(self, confirm=False) if is_shared else self
-        return lambda name: (self if name == names[0] else later).verify(lake, name)
+        return lambda name: (self if name == names[0] else later).repair(lake, name)
 
     def list_topics(self, lake: BaseLake) -> list[str]:
-        """List the topics of ``--all``."""
+        """List the topics of ``--all``, including those that the lake's list has lost."""
         from lakelog.api.operations.repair.lake import list_repairable
 
-        return list_repairable(lake._context) if self.repair else lake.topics()
+        return list_repairable(lake._context)
 
 
 @dataclass(frozen=True)
@@ -309,5 +306,6 @@ JOB_FLAGS: Mapping[str, type[Flags]] = {
     "maintain": MaintainFlags,
     "erase": EraseFlags,
     "verify": VerifyFlags,
+    "repair": RepairFlags,
     "compare": CompareFlags,
 }

@@ -26,6 +26,7 @@ COMMANDS = (
     "maintain",
     "erase",
     "verify",
+    "repair",
     "compare",
     "apply",
     "doctor",
@@ -119,6 +120,7 @@ def _build_parser() -> Parser:
     erase = add_command("erase", "Permanently erase keys and their history, without asking for confirmation.")
     erase.add_argument("--key", action="append", type=_require_nonempty, help="a key to erase; may be repeated")
     add_command("verify", "Check the log, and recompute the latest table from it.", all=EVERY_TOPIC)
+    add_command("repair", "Derive what one of the topic's tables has lost from the others.", all=EVERY_TOPIC)
     add_command("compare", "Compare a topic with its source table over JDBC.", all="every topic that has such a table")
 
     doctor = add_command("doctor", "Test each capability on a scratch topic, then remove it.", topic=False)

@@ -58,7 +58,7 @@ class HistoryEpisode(Episode):
             return
         before = self._read_periods()
         find_data_file((self.operator.folder / table).absolute()).unlink()
-        result = self.operator.cli(f"verify {self.operator.name} --repair --confirm")
+        result = self.operator.cli(f"repair {self.operator.name} --confirm")
         assert self._read_periods() == before, "A repair has changed periods that no confirmation has listed."
         if result.code:
             assert "only the history table" in result.err, result.err

@@ -173,7 +173,7 @@ class Terminal:
         self.follow(f"lakelog clean {self.name} --roll --force")
 
     def repair(self):
-        return self.follow(f"lakelog verify {self.name} --repair --confirm")
+        return self.follow(f"lakelog repair {self.name} --confirm")
 
     def count_quarantined(self):
         return DeltaTable(self.folder / "quarantine").to_pyarrow_table()["outcome"].null_count

@@ -89,7 +89,7 @@ class Shop:
 
     def follow(self, report: str) -> str:
         """Run the first printed repair until one succeeds, and then a printed ``resume``. Return the outcome."""
-        command = find_commands(report, "--repair")[0]
+        command = find_commands(report, " repair ")[0]
         before = self.list_files()
         result = self.cli(split_command(command))
         if result.code and "--confirm" not in command:
@@ -144,7 +144,7 @@ def test_doctor_names_each_damaged_table(shop, damage):
         shop.damage(table, damage)
         checks = json.loads(shop.run("doctor --json", code=2))["checks"]
         (failed,) = [check for check in checks if check["state"] == "fail"]
-        assert table in failed["found"] and find_commands(failed["todo"], "--repair")
+        assert table in failed["found"] and find_commands(failed["todo"], " repair ")
         ref = TableRef(str(shop.lake / table))
         salvage_table(None, survey_table(None, ref))
         assert survey_table(None, ref).problems == []
@@ -185,7 +185,7 @@ def test_older_log_undoes_no_erasure_and_keeps_what_was_appended_to_it(shop, spa
 
 def test_older_log_is_kept_on_request(shop):
     shop.put_back("yesterday", "orders/bronze")
-    report = shop.run("verify orders --repair", code=70)
+    report = shop.run("repair orders", code=70)
     assert "the last change of 3 keys" in report
     run_printed(shop.cli, report, "--rewind")
     deliver(shop.template, "4.csv", LAST_DAY)
@@ -220,7 +220,7 @@ def test_load_at_which_a_restore_ended_survives_the_loss_of_another_file(shop, s
     shop.run("restore orders --to tuesday --yes")
     shop.damage("orders/bronze", "missing-data")
 
-    assert "has not run since its last revert, restore or repair" in shop.run("verify orders --repair --confirm")
+    assert "has not run since its last revert, restore or repair" in shop.run("repair orders --confirm")
     assert shop.read() == {**TODAY, 8: 80}
     shop.run("revert orders 5.csv --yes")
     shop.check_next_run(TODAY)
@@ -264,8 +264,8 @@ def test_confirmation_covers_only_the_losses_that_were_shown(shop):
     shop.damage("_lakelog/verdicts", "missing-data")
     shop.put_back("yesterday", "orders/bronze")
     shutil.rmtree(shop.lake / "_lakelog/erased")
-    assert "--rewind" not in shop.run("verify orders --repair", code=70)
-    report = shop.run("verify orders --repair --confirm", code=70)
+    assert "--rewind" not in shop.run("repair orders", code=70)
+    report = shop.run("repair orders --confirm", code=70)
     assert "the last versions of the erased keys are lost" in report
     run_printed(shop.cli, report, "--rewind")
     assert shop.read() == YESTERDAY
@@ -315,7 +315,7 @@ def test_copy_from_before_an_erasure_does_not_undo_it(shop, table):
     report = shop.run("run orders")
     assert shop.read() == TODAY
     if table == "orders/silver":
-        assert find_commands(report, "--repair") == find_commands(shop.run("verify orders", code=70), "--repair")
+        assert find_commands(report, " repair ") == find_commands(shop.run("verify orders", code=70), " repair ")
         assert shop.follow(report) == HEALS
     shop.check_next_run(TODAY)
 
@@ -326,7 +326,7 @@ def test_killed_repair_keeps_runs_away_and_loses_no_unmerged_record(shop, spark,
         find_data_file(shop.lake / "orders/bronze", folder).unlink()
     with monkeypatch.context() as patch:
         patch.setattr(refill, "refill", lambda *arguments, **options: 1 / 0)
-        shop.run("verify orders --repair --confirm", code=1)
+        shop.run("repair orders --confirm", code=1)
     assert shop.follow(shop.run("run orders", code=70)) == PAUSES
     shop.run("run orders")
     assert shop.read() == {**TODAY, 8: 80}
@@ -346,7 +346,7 @@ def test_published_table_names_its_lost_columns_and_gets_no_unpublished_row(shop
     orders.merge()
     shop.damage("orders/published", "missing-data")
     before = shop.list_files()
-    assert "its own columns (note)" in shop.run("verify orders --repair --dry-run", code=70)
+    assert "its own columns (note)" in shop.run("repair orders --dry-run", code=70)
     assert shop.list_files() == before
     assert (shop.follow(shop.run("status")), shop.read()) == (ASKS, TODAY)
 
@@ -373,5 +373,5 @@ def test_truncated_log_gets_its_earlier_rows_from_the_published_table(shop, spar
 def test_table_without_a_delta_log_stops_and_says_what_is_lost(shop):
     shutil.rmtree(shop.lake / "orders/bronze/_delta_log")
     before = shop.list_files()
-    assert "the list of its files are lost" in shop.run("verify orders --repair --confirm", code=70)
+    assert "the list of its files are lost" in shop.run("repair orders --confirm", code=70)
     assert shop.list_files() == before

@@ -216,7 +216,7 @@ def test_lost_files_on_s3(tmp_path):
             for key in list_keys(prefix, ".parquet"):
                 client.delete_object(Bucket=BUCKET, Key=key)
         client.put_object(Bucket=BUCKET, Key=list_keys("_lakelog/runs/", ".json")[-1], Body=b'{"commitInfo":{')
-        lakelog("verify --all --repair --confirm")
+        lakelog("repair --all --confirm")
         client.put_object(Bucket=BUCKET, Key="in/2.csv", Body=b"id,status\n2,paid\n")
         lakelog("run orders")
         table = DeltaTable(

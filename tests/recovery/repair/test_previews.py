@@ -57,7 +57,7 @@ def test_repair_dry_run_predicts_the_repair(lake, cli):
     topic.append([{"key": key, "value": "a"} for key in (1, 2, 3)])
     topic.merge()
     lake.spark.sql(f"DELETE FROM {topic.silver.sql()} WHERE key = 1")
-    result = cli(["verify", "parts", "--repair", "--dry-run", "--root", lake.root])
+    result = cli(["repair", "parts", "--dry-run", "--root", lake.root])
     assert result.out.endswith("nothing was changed. A repair would:\n  rebuild the latest table from the log\n")
     lake.spark.sql(f"DELETE FROM {topic.bronze.sql()} WHERE key = 2")
     versions = read_versions(lake.root, "parts")

@@ -70,7 +70,7 @@ def test_every_command_reports_missing_log(lake: Path, cli: Cli) -> None:
         answer = cli(f"--root {lake} {command}")
         assert answer.code == 5, (command, answer)
         assert "Error (UNKNOWN_TOPIC): The topic orders is listed in " in answer.err, command
-        advice = f"verify orders --repair`. To remove the topic, run `lakelog --root {lake} topic delete orders`."
+        advice = f"repair orders`. To remove the topic, run `lakelog --root {lake} topic delete orders`."
         assert advice in answer.err, command
     for query in ("SELECT * FROM orders", "DESCRIBE orders_log"):
         answer = cli(["--root", str(lake), "sql", "--engine", "duckdb", query])
@@ -84,14 +84,14 @@ def test_every_command_reports_missing_log(lake: Path, cli: Cli) -> None:
     with pytest.raises(TopicNotFound, match="is listed in"):
         Lake(str(lake)).topic("orders")
     state, detail = run_checks(cli, lake)["topic orders"]
-    assert state == "fail" and "is listed in" in detail and "verify orders --repair" in detail
+    assert state == "fail" and "is listed in" in detail and "repair orders" in detail
     assert cli(f"--root {lake} doctor").code == 2
 
 
 @pytest.mark.long
 @pytest.mark.parametrize("table", ["bronze", "silver"])
 def test_missing_data_file_is_reported_with_advice(lake: Path, table: str, cli: Cli) -> None:
-    remedy = "run `lakelog verify orders --repair`"
+    remedy = "run `lakelog repair orders`"
     lost = [file for file in list_data_files(lake / "orders" / table) if "=-" not in file.parent.name][0]
     lost.unlink()
     verb = "read" if table == "bronze" else "latest"
@@ -126,7 +126,7 @@ def test_doctor_finds_corrupt_file_and_truncated_log(lake: Path, cli: Cli) -> No
         file.with_suffix(".crc").unlink(missing_ok=True)
     state, detail = run_checks(cli, Path(f"file://{lake}"))["topic orders"]
     assert state == "fail"
-    assert f"log ends at 0: the log lost records. Run `lakelog --root file:{lake} verify orders --repair`" in detail
+    assert f"log ends at 0: the log lost records. Run `lakelog --root file:{lake} repair orders`" in detail
 
 
 @pytest.mark.long
@@ -146,7 +146,7 @@ def test_external_changes_are_reported_as_damage(damage: str, lake: Path, cli: C
     place = {"silver": lake / "orders" / "silver", "lake": lake / "_lakelog" / "runs"}.get(
         kind, lake / "orders" / "bronze"
     )
-    remedy = "verify orders --repair" if kind == "silver" else "ALTER TABLE"
+    remedy = "repair orders" if kind == "silver" else "ALTER TABLE"
     for command in (
         "status orders",
         "latest orders",
