@@ -74,8 +74,8 @@ lakelog lake configure log.roll.ms=86400000   # the default for all topics
 lakelog topic describe orders                 # each value and its origin
 ```"""
 NEW_TOPICS_INTRO = """\
-`init`, `adopt` and `replicate` give a new topic these settings, unless you set them yourself. Where a cell is empty,
-and for a topic from `topic create` or a section that you write in `lakelog.toml`, the defaults further down apply."""
+The defaults further down apply to every topic, however it was created. `init`, `adopt` and `replicate` also store
+these settings, unless you set them yourself. They follow from who reads the tables, and from the inferred types."""
 # The sections of the settings reference, each with the beginnings of its settings' names. The first match applies.
 SETTING_GROUPS = {
     "Common settings": ("publish.table", "unknown.columns", "deletion.vectors", "history.keep", "max.staleness.ms"),

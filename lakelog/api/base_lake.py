@@ -18,14 +18,14 @@ from lakelog.api.operations.queries import sql
 from lakelog.api.operations.recovery import lake_snapshots
 from lakelog.api.operations.repair.lake import repair_by_name
 from lakelog.api.operations.repair.plan import RepairPlan
-from lakelog.api.operations.topics import copying, lake_settings, lifecycle, upgrading
+from lakelog.api.operations.topics import copying, lake_settings, lifecycle
 from lakelog.errors import InvalidRequest
 from lakelog.model.arguments import choose_settings, validate_settings
 from lakelog.model.display import render_html_table
 from lakelog.model.names import check_root, get_scheme, resolve_root
 from lakelog.model.ordering import add_order_by
 from lakelog.model.point_in_time import At
-from lakelog.model.results import Adopted, Repaired, Restored, ResultList, Snapshot, TopicDeleted, Upgraded
+from lakelog.model.results import Adopted, Repaired, Restored, ResultList, Snapshot, TopicDeleted
 from lakelog.model.snapshot_id import Keep
 from lakelog.recovery.restore.plan import TRUNCATE
 from lakelog.snapshots import time_travel
@@ -509,21 +509,3 @@ class BaseLake:
         """
         self._context.require_session("repair")
         return repair_by_name(self._context, RepairPlan(name, dry_run=dry_run, confirm=confirm, rewind=rewind))
-
-    @operation
-    def upgrade(self) -> Upgraded:
-        """Upgrade the lake's tables and catalog views to the current storage format.
-
-        A lake in an older format is read-only until it is upgraded. Stop writers that run an older lakelog first,
-        because they reject an upgraded lake. The call is idempotent and resumes an interrupted upgrade.
-
-        Returns:
-            The lake's ``format``, and what was ``done``.
-
-        Raises:
-            NotFound: The root is not a lake.
-
-        Cost: two commits on each table of each topic, and one for the lake.
-        """
-        self._context.require_session("upgrade")
-        return upgrading.upgrade_lake(self._context, lambda topic: [], dry_run=False)

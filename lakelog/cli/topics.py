@@ -240,10 +240,16 @@ def configure_lake(
     return output.print_settings(entries)
 
 
-@register_command(lakes, "upgrade", example="lakelog lake upgrade")
-def upgrade_lake(call: CommandContext) -> None:
-    """Upgrade the lake's tables to the current format. Stop all older lakelog writers first."""
-    call.print_result(call.lake().upgrade(), output.print_upgraded)
+@register_command(lakes, "upgrade", example="lakelog lake upgrade --dry-run")
+def upgrade_lake(
+    call: CommandContext,
+    dry_run: Annotated[bool, typer.Option("--dry-run", help="Only list the rules that would change.")] = False,
+) -> None:
+    """Convert the lake to the current format, and list the rules that change. Stop all older writers first."""
+    from lakelog.project.upgrade import upgrade_project
+
+    lake = call.open_for_reading() if dry_run else call.lake(writing=True)
+    call.print_result(upgrade_project(lake._context, call.settings(), dry_run=dry_run), output.print_upgraded)
 
 
 def _quote(declaration: str) -> str:

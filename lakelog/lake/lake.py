@@ -17,7 +17,7 @@ from lakelog.api.binding.warning_log import log_warnings
 from lakelog.errors import NOTHING_WRITTEN, InvalidRequest
 from lakelog.model.arguments import choose_settings, validate_settings
 from lakelog.model.config import ALL_VECTORS
-from lakelog.model.results import Adopted, ResultList, Run
+from lakelog.model.results import Adopted, ResultList, Run, Upgraded
 from lakelog.model.soft_deletes import add_soft_delete
 from lakelog.model.topic_defaults import choose_for_history
 
@@ -344,6 +344,34 @@ class Lake(BaseLake):
         from lakelog.lake import notebook
 
         return notebook.apply(self, config, dry_run=dry_run)
+
+    @operation
+    def upgrade(
+        self, config: str | os.PathLike[str] | Mapping[str, Any] | None = None, *, dry_run: bool = False
+    ) -> Upgraded:
+        """Convert the lake to the current storage format, and list the rules that change for each topic.
+
+        A lake in an earlier format is read-only until then. Stop the writers of earlier releases first, because they
+        refuse an upgraded lake. No published row changes, and no input is loaded again. The call resumes an
+        interrupted upgrade, and in a catalog it creates each topic's views again.
+
+        Args:
+            config: The configuration file or mapping, as in `apply`. It is read only to list the rules of its sources.
+            dry_run: Only list the rules. This needs no Spark session.
+
+        Returns:
+            The lake's ``format``, the changed ``rules`` of each topic, and what was ``done``.
+
+        Raises:
+            NotFound: The root is not a lake.
+
+        Cost: about two commits for each topic, and one for the lake.
+        """
+        if not dry_run:
+            self._context.require_session("upgrade")
+        from lakelog.lake import notebook
+
+        return notebook.upgrade(self, config, dry_run=dry_run)
 
     @log_warnings
     def run(

@@ -13,11 +13,12 @@ from lakelog.errors import InvalidConfig, LakelogError, extend_message
 from lakelog.job.commands.compare import compare_topics
 from lakelog.job.commands.flags import CompareFlags as CompareFlags
 from lakelog.model.declarations import Applied
-from lakelog.model.results import Run
+from lakelog.model.results import Run, Upgraded
 from lakelog.model.results.databases import Compared
 from lakelog.model.text import hints_for_config
 from lakelog.model.warning import log_warning
 from lakelog.project.settings import Settings, load, parse_mapping
+from lakelog.project.upgrade import upgrade_project
 from lakelog.run.databases import apply_settings
 from lakelog.run.preparation import Caller, RunOptions
 from lakelog.run.reporting.cycles import Cycle
@@ -72,6 +73,11 @@ def run(lake: BaseLake, config: Config, options: RunOptions, *, stop: threading.
 def apply(lake: BaseLake, config: Config, *, dry_run: bool) -> Applied:
     """Create or update the declared topics."""
     return apply_settings(lake, _load(lake, config), None, dry_run=dry_run)
+
+
+def upgrade(lake: BaseLake, config: Config, *, dry_run: bool) -> Upgraded:
+    """Upgrade the lake, and list the changed rules of the declared sources."""
+    return upgrade_project(lake._context, _load(lake, config), dry_run=dry_run)
 
 
 def compare(lake: BaseLake, config: Config, topic: str | None, options: CompareFlags) -> list[Compared]:

@@ -22,6 +22,9 @@ LONG_MAX = 2**63 - 1
 Value = str | int | float | bool
 POLICIES = ("compact", "delete")
 INFERRED = "inferred.columns"
+MIN_LAG = "min.compaction.lag.ms"
+MAX_LAG = "max.compaction.lag.ms"
+MAINTENANCE_INTERVAL = "maintenance.interval.ms"
 QUARANTINE_RAW = "quarantine.raw"
 QUARANTINE_RETENTION = "quarantine.retention.ms"
 LATEST_VECTORS = "deletion.vectors"
@@ -345,17 +348,18 @@ SETTINGS: Mapping[str, Setting] = {
             "log.cleaner.delete.retention.ms",
         ),
         Setting(
-            "min.compaction.lag.ms",
+            MIN_LAG,
             0,
             _build_int_parser(0),
             "a segment with a record younger than this is not cleaned, nor are later segments",
             "log.cleaner.min.compaction.lag.ms",
         ),
         Setting(
-            "max.compaction.lag.ms",
-            LONG_MAX,
+            MAX_LAG,
+            2592000000,
             _build_int_parser(1),
-            "a closed segment older than this is cleaned regardless of the dirty ratio",
+            "a closed segment older than this is cleaned regardless of the dirty ratio; if unset, at least as long as"
+            " min.compaction.lag.ms and snapshot.retention.ms; Kafka's default is 9223372036854775807",
             "log.cleaner.max.compaction.lag.ms",
         ),
         Setting(
@@ -449,10 +453,10 @@ SETTINGS: Mapping[str, Setting] = {
         ),
         Setting(
             QUARANTINE_RAW,
-            "",
-            _build_choice_parser("input", "mapped", blank=""),
+            "mapped",
+            _build_choice_parser("input", "mapped", blank="mapped"),
             "what the quarantine keeps of an invalid record if select drops or computes columns: input, or mapped (the"
-            " mapped values and the place in the source); blank = input, with a warning",
+            " mapped values and the place in the source)",
         ),
         Setting(
             QUARANTINE_RETENTION,
@@ -493,10 +497,10 @@ SETTINGS: Mapping[str, Setting] = {
             "a merge is due once a record has been unmerged for this long",
         ),
         Setting(
-            "maintenance.interval.ms",
-            0,
+            MAINTENANCE_INTERVAL,
+            86400000,
             _build_int_parser(0),
-            "a run also maintains the tables after this long; 0 = never. New lakes set it to one day",
+            "a run also maintains the tables after this long; 0 = never",
         ),
         Setting(
             "max.staleness.ms",
@@ -508,8 +512,7 @@ SETTINGS: Mapping[str, Setting] = {
             "run.retention.ms",
             2592000000,
             _build_int_parser(-1),
-            "how long the lake keeps run records; -1 = forever. Only the lake-wide value counts, and the default"
-            " applies only if the lake sets maintenance.interval.ms",
+            "how long the lake keeps run records; -1 = forever. Only the lake-wide value counts",
         ),
         Setting(
             LATEST_VECTORS,
@@ -562,10 +565,10 @@ SETTINGS: Mapping[str, Setting] = {
         ),
         Setting(
             soft_deletes.VALUES,
-            "",
-            soft_deletes.parse_values,
+            soft_deletes.SOURCE,
+            _build_choice_parser(*soft_deletes.CHOICES, blank=soft_deletes.SOURCE, any_case=True),
             "values of a row that the source flags in soft.delete.column: source = those of the flagged record, and its"
-            " time; stored = those that the row had; blank = stored, with a warning",
+            " time; stored = those that the row had; fail = stop at such a row, until you choose",
         ),
         Setting(
             UNPUBLISHED_COLUMNS,
@@ -690,6 +693,10 @@ class TopicConfig:
             self._effective["tombstone.unversioned"] = EffectiveSetting(
                 "tombstone.unversioned", unversioned, "default", SETTINGS["tombstone.unversioned"].description
             )
+        if not self.is_set(MAX_LAG):
+            # A revert needs the records that its load has superseded, so the default leaves at least this much time.
+            lag = max(self.number(MAX_LAG), self.number(MIN_LAG), self.number("snapshot.retention.ms"))
+            self._effective[MAX_LAG] = EffectiveSetting(MAX_LAG, lag, "default", SETTINGS[MAX_LAG].description)
         # The published history is computed from the log, so the cleaner must leave the log alone.
         if self.text(HISTORY_TABLE) not in ("", "false") and not self.flag("history.keep"):
             self._effective["history.keep"] = EffectiveSetting(
@@ -722,7 +729,7 @@ class TopicConfig:
 
     def roll_ms(self) -> int:
         """Return the age at which a segment is closed. Under compaction, ``max.compaction.lag.ms`` caps it."""
-        lag = self.number("max.compaction.lag.ms") if self.policy("compact") else LONG_MAX
+        lag = self.number(MAX_LAG) if self.policy("compact") else LONG_MAX
         return min(self.number("segment.ms"), lag)
 
     def flag(self, name: str) -> bool:
@@ -754,7 +761,7 @@ class TopicConfig:
             raise InvalidConfig(
                 "compaction.strategy=header needs compaction.strategy.header (compaction.header.required is set)."
             )
-        if self.number("min.compaction.lag.ms") > self.number("max.compaction.lag.ms"):
+        if self.number(MIN_LAG) > self.number(MAX_LAG):
             raise InvalidConfig("min.compaction.lag.ms must not be greater than max.compaction.lag.ms.")
 
 

@@ -14,10 +14,13 @@ if TYPE_CHECKING:
     from pyspark.sql.types import DataType
 
 SETTING = "soft.delete.column"
-# Whose values a row gets if the source sets the flag itself. Blank is `STORED` with a warning.
+# Whose values a row gets if the source sets the flag itself.
 VALUES = "soft.delete.values"
 SOURCE = "source"
 STORED = "stored"
+# An upgrade sets this for a topic whose earlier rows followed `STORED` without anyone having chosen it.
+FAIL = "fail"
+CHOICES = (SOURCE, STORED, FAIL)
 BOOLEAN = "boolean"
 # Spark's names of the types that the column can have. With the last two, it holds the time of the delete.
 TYPES = (BOOLEAN, "timestamp", "timestamp_ntz")
@@ -77,13 +80,6 @@ class Flag(NamedTuple):
 def normalize(text: str) -> str:
     """Return a value of the setting as it is stored. Raises `ValueError` if it is invalid."""
     return str(Flag.parse(text) or "")
-
-
-def parse_values(text: str) -> str:
-    """Return a value of ``soft.delete.values`` as it is stored. Raises `ValueError` if it is invalid."""
-    if (choice := text.strip().lower()) not in ("", SOURCE, STORED):
-        raise ValueError(f"must be {SOURCE} or {STORED}")
-    return choice
 
 
 def add_soft_delete(settings: Any, soft_delete: object) -> Any:

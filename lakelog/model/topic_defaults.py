@@ -1,7 +1,8 @@
-"""The settings with which ``init``, ``adopt`` and ``replicate`` start a topic. The settings reference lists them.
+"""The settings that follow from how a topic is set up. The settings reference lists them.
 
-A default in `config.SETTINGS` applies to existing topics too, so it never changes. A better default goes here, and is
-stored with each new topic. What follows from a source's sample, such as the ordering rule, is not a default.
+Every default that decides a row or hides a value is in `config.SETTINGS`, and so applies to all topics, however and
+whenever they were created. If one of those changes, `maintenance.upgrade.rules` must list it. The settings here depend
+on who reads the tables, or on whether the types were inferred. They are stored with a new topic.
 """
 
 from __future__ import annotations
@@ -9,27 +10,20 @@ from __future__ import annotations
 from collections.abc import Mapping
 from typing import Any
 
-from lakelog.model import history_settings, soft_deletes
+from lakelog.model import history_settings
 from lakelog.model.config import (
     AUTO_VECTORS,
     HISTORY_TABLE,
     PUBLISHED_LAYOUT,
-    QUARANTINE_RAW,
-    TopicConfig,
     Value,
-    parse,
 )
+from lakelog.model.config import MAX_LAG as MAX_LAG
 from lakelog.model.input_settings import HAZARD_POLICY
 
 PUBLISH = "publish.table"
 UNKNOWN_COLUMNS = "unknown.columns"
 MAX_MESSAGE_BYTES = "max.message.bytes"
-MAX_LAG = "max.compaction.lag.ms"
-MIN_LAG = "min.compaction.lag.ms"
-SNAPSHOT_RETENTION = "snapshot.retention.ms"
 
-# All three commands limit the storage of deleted and dropped values. See `choose_limits`.
-LIMITS: Mapping[str, Value] = {MAX_LAG: TopicConfig({}).number(SNAPSHOT_RETENTION), QUARANTINE_RAW: "mapped"}
 # For a topic whose latest table only lakelog reads. Other tools may not support deletion vectors.
 PRIVATE_LATEST: Mapping[str, Value] = {AUTO_VECTORS: True}
 
@@ -45,26 +39,21 @@ REPLICATE: Mapping[str, str] = {UNKNOWN_COLUMNS: "add", PUBLISH: "true"}
 # A replica takes rows of any size that a database sends.
 REPLICATE_OVER_JDBC: Mapping[str, str] = {MAX_MESSAGE_BYTES: str(1 << 30)}
 
-# For a topic that starts with soft deletes.
-SOFT_DELETES: Mapping[str, Value] = {soft_deletes.VALUES: soft_deletes.SOURCE}
-
 # The settings that --history stands for.
 HISTORY: Mapping[str, Value] = {history_settings.KEEP: True, history_settings.TIME: True, HISTORY_TABLE: True}
 
 # For the reference: all that each command may set, and when a value differs.
 BY_COMMAND: Mapping[str, Mapping[str, Value]] = {
-    "init": {**INIT, **LIMITS, **SOFT_DELETES},
-    "adopt": {**INIT, **ADOPT, **ADOPT_WITH_SOURCE, **LIMITS, **SOFT_DELETES, PUBLISH: "TABLE"},
-    "replicate": {**REPLICATE, **PRIVATE_LATEST, **REPLICATE_OVER_JDBC, **LIMITS, **SOFT_DELETES},
+    "init": INIT,
+    "adopt": {**INIT, **ADOPT, **ADOPT_WITH_SOURCE, PUBLISH: "TABLE"},
+    "replicate": {**REPLICATE, **PRIVATE_LATEST, **REPLICATE_OVER_JDBC},
 }
 EXCEPTIONS = {
     AUTO_VECTORS: "Not set if the topic has no published table, except by `init` in a catalog.",
     HAZARD_POLICY: f"`{HAZARDS_WITH_GAPS}` if records may lack columns, as Kafka messages do. Not set for change events"
     " without an ordering column, or by `adopt` without a source.",
     UNKNOWN_COLUMNS: "Not set by `adopt` without a source.",
-    MAX_LAG: f"Raised to `{MIN_LAG}` or `{SNAPSHOT_RETENTION}` if one of them is longer.",
     MAX_MESSAGE_BYTES: "Only over JDBC.",
-    soft_deletes.VALUES: f"Only with `{soft_deletes.SETTING}`.",
 }
 
 
@@ -94,20 +83,3 @@ def choose_for_history(earlier: Mapping[str, Any]) -> dict[str, Any]:
     table = str(earlier.get(HISTORY_TABLE, "")).strip()
     is_named = table.lower() not in ("", "true", "false")
     return {name: value for name, value in HISTORY.items() if not (is_named and name == HISTORY_TABLE)}
-
-
-def choose_for_soft_deletes(given: Mapping[str, Any]) -> dict[str, Any]:
-    """Return the `SOFT_DELETES` settings if the ``given`` settings and defaults have a flag, apart from their own."""
-    has_flag = soft_deletes.Flag.parse(given.get(soft_deletes.SETTING, "")) is not None
-    return {name: value for name, value in SOFT_DELETES.items() if has_flag and name not in given}
-
-
-def choose_limits(given: Mapping[str, Any]) -> dict[str, Any]:
-    """Return the `LIMITS` of a new topic, apart from those in the ``given`` settings and defaults.
-
-    Without a maximum lag, a quiet topic is never compacted, and keeps its deleted rows. The lag is at least as long as
-    the two settings that give the time for reverts.
-    """
-    config = TopicConfig(parse({name: given[name] for name in (MIN_LAG, SNAPSHOT_RETENTION) if name in given}))
-    lag = max(config.number(MIN_LAG), config.number(SNAPSHOT_RETENTION), int(LIMITS[MAX_LAG]))
-    return {name: value for name, value in {**LIMITS, MAX_LAG: lag}.items() if name not in given}

@@ -98,7 +98,6 @@ class AppendGate:
     # Whether the mapping keeps some of the input from the topic, and the request that locates the records.
     _hides_input: bool = field(default=False, init=False)
     _request: Request | None = field(default=None, init=False)
-    _input_warnings: dict[str, int] = field(default_factory=dict, init=False)
 
     @property
     def rules(self) -> RowRules:
@@ -117,7 +116,8 @@ class AppendGate:
         if self.requeue:
             self._skip(input_values.list_rules_on_written_times(self.suite, self.log.types))
             return source
-        self._hides_input = isinstance(source, TransformedInput) or masking.hides_input(self.log, mapping)
+        if self.log.config.text(QUARANTINE_RAW) == "mapped":
+            self._hides_input = isinstance(source, TransformedInput) or masking.hides_input(self.log, mapping)
         written = self.suite if self._input is None else self._input.suite
         self._input = input_values.tap_input(self.log, written, source, mapping)
         return self._input.source
@@ -271,10 +271,8 @@ class AppendGate:
         batch_id = earlier_id if earlier_id is not None and token is None else uuid.uuid4().hex
         self._again = earlier_id is not None
         if self._hides_input and screened.invalid and self._request is not None:
-            self._input_warnings = masking.list_warnings(self.log, screened.invalid)
-            if self.log.config.text(QUARANTINE_RAW) == "mapped":
-                mask = functools.partial(masking.mask_input, self.log, request=self._request, screened=screened)
-                screened = replace(screened, mask=mask)
+            mask = functools.partial(masking.mask_input, self.log, request=self._request, screened=screened)
+            screened = replace(screened, mask=mask)
         try:
             quarantine.add_rejected(
                 self.log,
@@ -320,7 +318,7 @@ class AppendGate:
         if self.verdict is None:
             return answer
         run = self.record_verdict(answer.version)
-        warnings = self.verdict.warnings() | deletes.list_warnings(self.verdict.findings) | self._input_warnings
+        warnings = self.verdict.warnings() | deletes.list_warnings(self.verdict.findings)
         if answer.records:
             for name in sorted(self._skipped):
                 log_warning("%s: rule %s was not checked: it reads input that these records lack.", self.log.name, name)

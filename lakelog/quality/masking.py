@@ -1,7 +1,7 @@
 """Keep out of the quarantine what a source's ``select`` or transform drops or changes, such as a hashed column.
 
-The ``raw`` of an invalid record is normally its input. Under ``quarantine.raw=mapped``, it is the record's place in the
-source, with the values that the mapping could produce.
+The ``raw`` of such an invalid record is its place in the source, with the values that the mapping could produce. Under
+``quarantine.raw=input``, it is the record's input.
 """
 
 from __future__ import annotations
@@ -14,8 +14,6 @@ from lakelog.ingest.request import Request
 from lakelog.ingest.staging.invalid_records import read_line_numbers
 from lakelog.ingest.staging.screening import Screening
 from lakelog.latest.erasure.erased import HASH_JSON_OPTIONS
-from lakelog.model.config import QUARANTINE_RAW
-from lakelog.model.hints import configure_hint
 from lakelog.model.mapping import RowMapping
 from lakelog.model.records import list_flat_columns
 from lakelog.model.spark_functions import F
@@ -30,17 +28,9 @@ QUOTED_INPUT = r"(?s)(,? but is|,? got|(?<=cannot be read):) .*"
 
 def hides_input(log: TopicLog, mapping: RowMapping) -> bool:
     """Return whether a topic may leave out or transform some of its input. Renaming columns hides nothing."""
-    if log.config.text("unknown.columns") == "ignore" and log.config.text(QUARANTINE_RAW) == "mapped":
+    if log.config.text("unknown.columns") == "ignore":
         return True
     return not mapping.keeps_all_columns or bool(mapping.excluded or mapping.computed)
-
-
-def list_warnings(log: TopicLog, invalid: int) -> dict[str, int]:
-    """Warn that the input of invalid records was stored, unless the topic has chosen what to store."""
-    if not invalid or log.config.text(QUARANTINE_RAW):
-        return {}
-    advice = f"To keep only mapped values, run {configure_hint(log.name, QUARANTINE_RAW, 'mapped')}."
-    return {f"The quarantine may have the input of invalid records as it was before select. {advice}": invalid}
 
 
 def mask_input(log: TopicLog, rows: DataFrame, request: Request, screened: Screening) -> DataFrame:

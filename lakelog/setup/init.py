@@ -14,13 +14,13 @@ from lakelog.ingest.inputs.inference import split_schema
 from lakelog.ingest.inputs.mapping import apply_mapping
 from lakelog.ingest.messages.kafka import DerivedTopic
 from lakelog.model import proposals, soft_deletes
-from lakelog.model.config import AUTO_VECTORS, INFERRED, QUARANTINE_RAW, did_you_mean
+from lakelog.model.config import AUTO_VECTORS, INFERRED, did_you_mean
 from lakelog.model.hints import command_hint, name_invocation, name_option, spell_option, spell_options
 from lakelog.model.input_settings import ALL_COLUMNS, ALLOWED_HAZARDS, EXCEPT, HAZARD_POLICY, PADDED_KEY
 from lakelog.model.mapping import MAPPING_OPTIONS, RowMapping, find_references
 from lakelog.model.records import FLAT_FIELDS, UNUSED_FIELD, Types
 from lakelog.model.text import get_hinted_topic
-from lakelog.model.topic_defaults import MAX_LAG, choose_for_init, choose_for_soft_deletes, choose_limits
+from lakelog.model.topic_defaults import choose_for_init
 from lakelog.model.transform import INPUT_TYPES
 from lakelog.model.widening import build_struct
 from lakelog.publishing.target import SETTING, is_enabled
@@ -57,8 +57,6 @@ SETTING_COMMENTS = {
     AUTO_VECTORS: "deletion.vectors.auto keeps merges into the latest table cheap as the topic grows.",
     HAZARD_POLICY: "input.hazards stops a load whose rows are likely wrong.",
     INFERRED: 'The types of inferred.columns widen to fit later input. "*,-amount" means all columns except amount.',
-    MAX_LAG: "max.compaction.lag.ms limits how long deleted and replaced values stay in the log.",
-    QUARANTINE_RAW: "quarantine.raw keeps the columns that select drops or hashes out of the quarantine.",
 }
 COMMENTS = {
     "key": "The columns that identify a row.",
@@ -218,7 +216,7 @@ def build_section(
     content = {
         **types,
         "order_by": order[0] if len(order) == 1 else order,
-        "settings": {**settings, **choose_limits(defaults), **choose_for_soft_deletes(defaults), **additions.settings},
+        "settings": {**settings, **additions.settings},
         "sources": [{**chosen.source_table, **additions.source}],
         "partitions": additions.partitions,
     }

@@ -24,7 +24,7 @@ from lakelog.latest.views import find_reader_view
 from lakelog.log import ledger
 from lakelog.metadata.adoption import Takeover
 from lakelog.metadata.pause import parse_pause
-from lakelog.model import config, soft_deletes, topic_defaults
+from lakelog.model import config
 from lakelog.model.declarations import TopicDeclaration
 from lakelog.model.hints import spell_option
 from lakelog.model.names import TableRef
@@ -150,7 +150,6 @@ class Replacement:
 
     def complete_section(self, derived: dict[str, Any]) -> dict[str, Any]:
         """Return the derived section with the settings and the other sources that are kept."""
-        derived = self._settle_limits(derived)
         if not self.old.uuid and not self._existing:
             return derived
         kept = keep_settings(self._request, derived, self._existing, self.old, had_gaps=self._has_read_gaps())
@@ -171,23 +170,6 @@ class Replacement:
             return source.KIND == "kafka"
         names = ledger.read_entries(self._topic.log, *source.identities)
         return bool(names) and all(JSON_NAME.search(name) for name in names)
-
-    def _settle_limits(self, derived: dict[str, Any]) -> dict[str, Any]:
-        """Fit a new topic's `LIMITS` to the lake's defaults. A replaced topic keeps its own, and `SOFT_DELETES`."""
-        given = self._request.settings
-        wanted = (
-            {} if self.old.uuid else topic_defaults.choose_limits({**self._lake._context.table.defaults(), **given})
-        )
-        settings = dict(derived.get("settings", {}))
-        for name in set(topic_defaults.LIMITS) & settings.keys() - given.keys():
-            if name not in wanted:
-                del settings[name]
-            elif name == topic_defaults.MAX_LAG:
-                settings[name] = max(settings[name], wanted[name])
-        if self.old.settings.get(soft_deletes.SETTING) or soft_deletes.VALUES in self.old.settings:
-            for name in topic_defaults.SOFT_DELETES.keys() - given.keys():
-                settings.pop(name, None)
-        return {**derived, "settings": settings}
 
     def record_options(self, derived: Mapping[str, Any]) -> dict[str, str]:
         """Return the property that tells the next replacement which options came from this command."""

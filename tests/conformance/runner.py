@@ -76,9 +76,11 @@ class Group:
             self.case_runs.append(CaseRun(case_script, partitions))
             partitions += case_script.case.partitions
         first = scripts[0].case
+        # The cases assume Kafka's default, and lakelog's own is 30 days.
+        config = {"max.compaction.lag.ms": 2**63 - 1, **first.topic}
         with warnings.catch_warnings(record=True) as warned:
             warnings.simplefilter("always")
-            self.topic: Topic = self.lake.create_topic(f"c{next(_names)}", partitions=partitions, config=first.topic)
+            self.topic: Topic = self.lake.create_topic(f"c{next(_names)}", partitions=partitions, config=config)
         self.reader = StateReader(self.lake, self.topic.name)
         self.checker = Checker(self.lake, self.topic, self.reader, self._config, self._expect_error)
         self.merged: dict[str, int] = {}

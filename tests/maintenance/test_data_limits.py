@@ -1,8 +1,8 @@
-"""A deleted value leaves a quiet topic from ``init``."""
+"""A deleted value leaves a quiet topic."""
 
 import pytest
 
-from lakelog.model.topic_defaults import MAX_LAG, choose_limits
+from lakelog.model.config import MAX_LAG, TopicConfig, parse
 from tests.compaction.topics import DAY
 from tests.erasure.people import deliver, init_people
 
@@ -14,11 +14,11 @@ from tests.erasure.people import deliver, init_people
         ({"snapshot.retention.ms": -1}, 30 * DAY),
         ({"snapshot.retention.ms": 90 * DAY}, 90 * DAY),
         ({"min.compaction.lag.ms": str(60 * DAY)}, 60 * DAY),
-        ({MAX_LAG: 5}, None),
+        ({MAX_LAG: 5}, 5),
     ],
 )
 def test_the_lag_keeps_the_time_for_reverts(given, lag):
-    assert choose_limits(given).get(MAX_LAG) == lag
+    assert TopicConfig(parse(given)).number(MAX_LAG) == lag
 
 
 @pytest.mark.long
@@ -32,8 +32,3 @@ def test_scheduled_runs_remove_a_deleted_value(lake, clock, tmp_path):
         clock.tick(days * DAY)
         lake.run(config)
         assert ["secret" in str(rows.collect()) for rows in (topic.read(), topic.deleted())] == [is_stored] * 2
-
-    topic.configure({MAX_LAG: None})
-    init_people(lake, tmp_path / "in", replace=True)
-    stored = lake.topic("people")._context.settings
-    assert (stored.get(MAX_LAG), stored["quarantine.raw"]) == (None, "mapped")

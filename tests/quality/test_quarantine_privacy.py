@@ -27,7 +27,7 @@ def write_json(folder):
 
 @pytest.mark.long
 def test_only_mapped_values_and_the_place_are_kept(lake, tmp_path):
-    topic = create(lake, quarantine_raw="mapped")
+    topic = create(lake)
     topic.append(write_json(tmp_path), select=SELECT)
     assert [json.loads(row["raw"]) for row in topic.quarantined().orderBy("record").collect()] == [
         {"line": 3, "mapped": {"id": 2, "email": HASHED, "age": None}},
@@ -38,7 +38,7 @@ def test_only_mapped_values_and_the_place_are_kept(lake, tmp_path):
 
 @pytest.mark.long
 def test_masked_records_are_corrected_or_expire(lake, clock, tmp_path):
-    topic = create(lake, quarantine_raw="mapped", quarantine_retention_ms=30 * DAY)
+    topic = create(lake, quarantine_retention_ms=30 * DAY)
     (tmp_path / "d.csv").write_text("id,email,ssn,age\n2,secret,secret,x\n3,secret,secret,,4\n")
     topic.append(tmp_path / "d.csv", select=SELECT)
     assert find_files_with(lake.root, "secret") == []
@@ -53,8 +53,7 @@ def test_masked_records_are_corrected_or_expire(lake, clock, tmp_path):
 
 
 @pytest.mark.long
-def test_an_existing_topic_keeps_the_input_and_warns(lake, tmp_path):
-    topic = create(lake)
-    warnings = topic.append(write_json(tmp_path), select=SELECT).warnings
-    assert [count for text, count in warnings.items() if "quarantine.raw" in text] == [2]
-    assert all("secret" in row["raw"] for row in topic.quarantined().collect())
+def test_a_topic_can_keep_the_input(lake, tmp_path):
+    topic = create(lake, quarantine_raw="input")
+    topic.append(write_json(tmp_path), select=SELECT)
+    assert ["secret" in row["raw"] for row in topic.quarantined().collect()] == [True, True]

@@ -19,7 +19,7 @@ DAYS = (1, 8, 9)
 UPDATES = 40
 INSERTS = 10
 DELETES = 2
-SETTINGS = {**topic_defaults.INIT, **topic_defaults.LIMITS, "maintenance.interval.ms": DAY_MS}
+SETTINGS = dict(topic_defaults.INIT)
 
 
 def deliver(folder, day, keys, deleted=()):

@@ -236,8 +236,6 @@ def test_every_format_is_proposed_without_java(cli, without_java):
         "input.hazards": "fail",
         "unknown.columns": "add",
         "inferred.columns": "*,later",
-        "max.compaction.lag.ms": 30 * 86_400_000,
-        "quarantine.raw": "mapped",
     }
 
     Path("in/1.csv").unlink()

@@ -7,7 +7,7 @@ import pytest
 
 from lakelog import InvalidConfig
 from lakelog.model.config import parse
-from lakelog.model.soft_deletes import SETTING, SOURCE, VALUES
+from lakelog.model.soft_deletes import SETTING, VALUES
 from lakelog.setup.source_flag import recall_type
 
 INIT = "init t ./in --key-columns id --order-by none --no-sync --dry-run --json"
@@ -47,11 +47,11 @@ def test_the_flag_takes_the_type_of_the_sources_column(cli, form, given, cell, s
     texts = {"csv": f"id,name,{name}\n1,a,{cell or ''}\n", "ndjson": json.dumps({"id": 1, "name": "a", name: cell})}
     section = derive(cli, f"1.{form}", texts[form], f"--delete-when '{name} IS NOT NULL' --soft-delete '{given}'")
     assert section["value"] == "name STRING"
-    assert (section["settings"][SETTING], section["settings"][VALUES]) == (stored, SOURCE)
+    assert section["settings"][SETTING] == stored
 
 
 @pytest.mark.parametrize(("options", "rule"), [("", None), (f"--soft-delete gone --set {VALUES}=stored", "stored")])
-def test_only_a_topic_with_soft_deletes_gets_the_default(cli, options, rule):
+def test_only_a_chosen_rule_for_flagged_rows_is_stored(cli, options, rule):
     section = derive(cli, "1.csv", "id,name\n1,a\n", f"--delete-when none {options}")
     assert section["settings"].get(VALUES) == rule
 

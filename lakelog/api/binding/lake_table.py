@@ -26,8 +26,6 @@ if TYPE_CHECKING:
     from pyspark.sql import SparkSession
 
 TOPIC_PROPERTY_PREFIX = f"{PREFIX}lake.topic."
-# Stored in a lake when it is created, so that existing lakes keep their behavior.
-NEW_LAKE_DEFAULTS = {f"{PREFIX}maintenance.interval.ms": "86400000"}
 RUNS_SCHEMA = (
     "started_at TIMESTAMP, ended_at TIMESTAMP, run_id STRING, verb STRING, topic STRING, error STRING, report STRING"
 )
@@ -140,7 +138,7 @@ class LakeTable:
             tables.create(
                 frames.create_local_frame(self.spark, RUNS_SCHEMA, []),
                 self.table,
-                properties={FORMAT: str(FORMAT_VERSION), **NEW_LAKE_DEFAULTS},
+                properties={FORMAT: str(FORMAT_VERSION)},
             )
         except Conflict:
             table_properties.wait_for(self.spark, self.table, FORMAT)

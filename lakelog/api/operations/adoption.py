@@ -88,8 +88,6 @@ def adopt(
     if flag is not None:
         given[soft_deletes.SETTING] = existing.format_flag(flag)
     stored = _choose_settings(existing, given, resolve_column_options(existing, insert_only, change_only))
-    stored |= settings.parse(topic_defaults.choose_limits({**context.table.defaults(), **given}))
-    stored |= settings.parse(topic_defaults.choose_for_soft_deletes({**context.table.defaults(), **given}))
     stored |= settings.parse({SETTING: publish_to or location})
     destination = target.resolve(context.spark, context.root, name, stored[SETTING])
     assert destination is not None

@@ -8,9 +8,15 @@ from __future__ import annotations
 
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field
+from functools import cached_property
 
-from lakelog.model.config import TopicConfig
+from lakelog.model import soft_deletes
+from lakelog.model.config import LONG_MAX, MAINTENANCE_INTERVAL, MAX_LAG, QUARANTINE_RAW, SETTINGS, TopicConfig
 from lakelog.model.input_settings import HAZARD_POLICY
+from lakelog.model.topic_properties import PREFIX
+
+DAY_MS = 86_400_000
+RUN_RETENTION = "run.retention.ms"
 
 
 @dataclass(frozen=True)
@@ -19,14 +25,20 @@ class OldTopic:
 
     Attributes:
         properties: The properties of its log, by their stored names.
-        config: Its settings under the current defaults. `TopicConfig.is_set` tells a default from a stored value.
+        lake_defaults: The defaults that its lake sets.
         now: The time of the upgrade.
     """
 
     name: str
     properties: Mapping[str, str]
-    config: TopicConfig
+    lake_defaults: Mapping[str, str]
     now: int
+
+    @cached_property
+    def config(self) -> TopicConfig:
+        """Its settings under the current defaults. `TopicConfig.is_set` tells a default from a stored value."""
+        stored = {name: self.properties[PREFIX + name] for name in SETTINGS if PREFIX + name in self.properties}
+        return TopicConfig(stored, self.lake_defaults)
 
 
 @dataclass(frozen=True)
@@ -44,12 +56,85 @@ class Change:
 
 
 def change_hazard_policy(topic: OldTopic) -> Iterator[Change]:
-    """List the hazards that only warned."""
+    """List the hazards that only warned. A topic whose user chose to be warned keeps that."""
+    stored = topic.properties.get(PREFIX + HAZARD_POLICY)
     if not topic.config.is_set(HAZARD_POLICY):
         yield Change(f"{HAZARD_POLICY}: warn -> fail. Input that would publish wrong rows stops before the write.")
+    elif stored == "fail_except_missing":
+        yield Change(
+            f"{HAZARD_POLICY}: {stored} -> fail. A CSV or Parquet file that lacks a column with values now stops. An"
+            " omitted JSON field is still NULL."
+        )
+    if topic.config.is_set(HAZARD_POLICY) and topic.config.text(HAZARD_POLICY) not in ("warn", "ignore"):
+        yield Change(
+            "hazards: input that only warned now stops if it would publish a wrong row, such as a dump that lacks keys"
+            " without sync, tied rows that differ, or an update that a filter skips."
+        )
 
 
-RULES: Sequence[Callable[[OldTopic], Iterable[Change]]] = (change_hazard_policy,)
+def hold_flagged_rows(topic: OldTopic) -> Iterator[Change]:
+    """Make a topic with soft deletes choose a rule for flagged rows, because its stored rows follow the old one."""
+    if not topic.config.text(soft_deletes.SETTING):
+        return
+    text = (
+        f"{soft_deletes.VALUES}: stored -> fail. A load stops at the first row that the source has flagged and that"
+        " has values, until you choose source (publish it as it arrives) or stored (as before)."
+    )
+    if not _has_value(topic, soft_deletes.VALUES):
+        yield Change(text, {PREFIX + soft_deletes.VALUES: soft_deletes.FAIL})
+    elif topic.config.text(soft_deletes.VALUES) == soft_deletes.FAIL:
+        yield Change(text)
+
+
+def mask_quarantined_input(topic: OldTopic) -> Iterator[Change]:
+    """List that the quarantine no longer keeps what a mapping hides."""
+    if not _has_value(topic, QUARANTINE_RAW):
+        yield Change(
+            f"{QUARANTINE_RAW}: input -> mapped. A new invalid record no longer keeps the columns that its source drops"
+            " or hashes. Records that are quarantined already stay as they are."
+        )
+
+
+def limit_compaction_lag(topic: OldTopic) -> Iterator[Change]:
+    """List the cleans and purges that a maximum lag starts."""
+    if topic.config.is_set(MAX_LAG):
+        return
+    removed = "the rows that deletion vectors hide"
+    if topic.config.cleans_by("compact"):
+        removed = f"the log's superseded records, and {removed}"
+    days = topic.config.number(MAX_LAG) // DAY_MS
+    yield Change(
+        f"{MAX_LAG}: unlimited -> {days} days. DELETES DATA: after that time, runs remove {removed}. To keep them, set"
+        f" it to {LONG_MAX}."
+    )
+
+
+def start_maintenance(topic: OldTopic) -> Iterator[Change]:
+    """List the maintenance that a lake without an interval never had."""
+    if not topic.config.is_set(MAINTENANCE_INTERVAL):
+        yield Change(
+            f"{MAINTENANCE_INTERVAL}: never -> one day. DELETES DATA: the next run expires unnamed snapshots and"
+            " vacuums the files of versions that are past their retention. To keep them, set it to 0."
+        )
+    if RUN_RETENTION not in topic.lake_defaults and topic.lake_defaults.get(MAINTENANCE_INTERVAL, "0") == "0":
+        yield Change(
+            f"{RUN_RETENTION}: forever -> 30 days. DELETES DATA: runs remove older run reports. To keep them, set it"
+            " to -1 for the lake."
+        )
+
+
+def _has_value(topic: OldTopic, setting: str) -> bool:
+    """Return whether a setting was chosen. Earlier releases took a blank value for none."""
+    return topic.config.is_set(setting) and topic.properties.get(PREFIX + setting) != ""
+
+
+RULES: Sequence[Callable[[OldTopic], Iterable[Change]]] = (
+    change_hazard_policy,
+    hold_flagged_rows,
+    mask_quarantined_input,
+    limit_compaction_lag,
+    start_maintenance,
+)
 
 
 def list_changes(topic: OldTopic) -> list[Change]:

@@ -310,8 +310,6 @@ class DatabasePlan:
                 fix=f"Correct {self.database.format_section(table)}.",
             )
         settings = combine_settings(derived, parse(self._build_settings(table)))
-        settings = {**settings, **parse(topic_defaults.choose_limits({**lake._context.table.defaults(), **settings}))}
-        settings |= parse(topic_defaults.choose_for_soft_deletes({**lake._context.table.defaults(), **settings}))
         # Other tools may read the latest table of an existing or unpublished topic, so that keeps its protocol.
         if target.is_enabled(settings[target.SETTING]):
             settings = {**parse(topic_defaults.PRIVATE_LATEST), **settings}

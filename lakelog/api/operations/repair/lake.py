@@ -7,7 +7,7 @@ from dataclasses import dataclass, field
 
 from lakelog.api.binding.context import TopicContext
 from lakelog.api.binding.lake_context import LakeContext
-from lakelog.api.binding.lake_table import NEW_LAKE_DEFAULTS, RUNS_SCHEMA, TOPIC_PROPERTY_PREFIX
+from lakelog.api.binding.lake_table import RUNS_SCHEMA, TOPIC_PROPERTY_PREFIX
 from lakelog.api.operations import pausing
 from lakelog.api.operations.repair import files, log, stages
 from lakelog.api.operations.repair.plan import PreviewEnded, RepairPlan
@@ -110,7 +110,7 @@ def _recreate_lake_table(context: LakeContext, plan: RepairPlan) -> None:
     tables.create(
         frames.create_local_frame(context.spark, RUNS_SCHEMA, []),
         context.table.table,
-        properties={FORMAT: str(FORMAT_VERSION), **NEW_LAKE_DEFAULTS, **listed},
+        properties={FORMAT: str(FORMAT_VERSION), **listed},
     )
     plan.done.append(f"listed and paused {format_count(len(topics), 'topic')}: {', '.join(topics)}")
 

@@ -50,4 +50,4 @@ def upgrade_lake(context: LakeContext, describe_sources: SourceRules, *, dry_run
 
 def list_changes(context: TopicContext) -> list[Change]:
     """List what an upgrade changes for one topic, apart from the rules of its sources."""
-    return rules.list_changes(OldTopic(context.name, context.properties, context.config, now=context.clock()))
+    return rules.list_changes(OldTopic(context.name, context.properties, context.lake_defaults(), now=context.clock()))
