@@ -11,6 +11,7 @@ from typing import TYPE_CHECKING, NamedTuple
 from lakelog.checks.cdc_history import Reach, look_up_history, read_history
 from lakelog.errors import NOTHING_WRITTEN, InvalidConfig
 from lakelog.ingest.request import Request
+from lakelog.ingest.staging.examples import find_affected
 from lakelog.latest.lookup import collect_keys
 from lakelog.log.origins import combines_tables, follow_origins, read_header_sql
 from lakelog.log.unloaded_keys import find_unreadable_keys, read_unloaded
@@ -39,8 +40,8 @@ from lakelog.model.changes import (
     build_header_sql,
 )
 from lakelog.model.config import LONG_MAX
-from lakelog.model.hazards import Hazard
-from lakelog.model.input_settings import HAZARD_POLICY, SNAPSHOT_LACKS_KEYS, UNORDERED_PARTITIONS
+from lakelog.model.hazards import Hazard, allow_hint, is_reported
+from lakelog.model.input_settings import REPEATED_INSERT, SNAPSHOT_LACKS_KEYS, UNORDERED_PARTITIONS
 from lakelog.model.limits import BROADCAST_MAX_ROWS
 from lakelog.model.names import quote_identifier
 from lakelog.model.ordering import OrderingRule
@@ -57,10 +58,6 @@ if TYPE_CHECKING:
 # An origin without its server.
 TABLE_SQL = "to_json(slice(from_json(origin, 'ARRAY<STRING>'), 1, 3))"
 RESTARTS_SQL = f"string(try_element_at(filter(headers, header -> header.key = '{RESTARTS_HEADER}'), -1).value)"
-REPEATED_INSERTS = (
-    "The messages insert keys that the topic already has. The table was probably truncated or recreated, which Maxwell"
-    " does not report, so its other old rows are still live. Sync a full dump of the table to delete them."
-)
 SPARED_KEYS = "Keys that the snapshot did not load keep their old rows, because they have a quarantined message."
 DELETED_KEYS = (
     "Deleted the keys that the snapshot lacks. If another Kafka partition is behind, its keys return when their rows"
@@ -137,9 +134,9 @@ def resolve_changes(log: TopicLog, request: Request) -> Request:
         if TRUNCATING in events:
             rows = _apply_truncates(log, frames.checkpoint_lazily(rows), scope, has_truncate=TRUNCATE in events)
         warnings |= dict.fromkeys(list_ordering_warnings(rule, events), 0)
-        if INSERTED in events and log.config.text(HAZARD_POLICY) != "ignore":
+        if INSERTED in events and is_reported(log.config, REPEATED_INSERT):
             rows = frames.checkpoint_lazily(rows)
-            warnings |= _find_repeated_inserts(log, rows)
+            hazards += _find_repeated_inserts(log, rows)
     repeatable = request.repeatable and rows is request.rows
     return replace(request, rows=rows, warnings=warnings, hazards=hazards, repeatable=repeatable)
 
@@ -279,8 +276,8 @@ def _find_lost_change(log: TopicLog, rows: DataFrame) -> int | None:
     return first
 
 
-def _find_repeated_inserts(log: TopicLog, rows: DataFrame) -> dict[str, int]:
-    """Warn of new inserts of live keys, which are the only trace of a TRUNCATE that the tool did not send."""
+def _find_repeated_inserts(log: TopicLog, rows: DataFrame) -> tuple[Hazard, ...]:
+    """Return a hazard for new inserts of live keys: the only trace of a TRUNCATE that the tool did not send."""
     inserts = rows.filter("is_insert AND problem IS NULL AND NOT tombstone")
     # A redelivered insert is not later. One that a bootstrap has already read is not later in time.
     is_later = "if(top.position > 0 AND position IS NOT NULL, position > top.position, seen_at > top.seen_at)"
@@ -290,8 +287,18 @@ def _find_repeated_inserts(log: TopicLog, rows: DataFrame) -> dict[str, int]:
         .withColumn("follows_delete", F.expr("lag(tombstone) OVER (PARTITION BY partition, key ORDER BY arrival)"))
         .filter(f"NOT top.tombstone AND NOT follows_delete AND {is_later}")
     )
-    count = repeated.join(inserts, "row_order", "left_semi").count()
-    return {REPEATED_INSERTS: count} if count else {}
+    affected = find_affected(repeated.join(inserts, "row_order", "left_semi").select("key"))
+    if not affected.count:
+        return ()
+    hazard = Hazard(
+        f"The messages insert {format_count(affected.count, 'key')} that the topic already has. The table was probably"
+        " truncated or recreated, which Maxwell does not report, so its other old rows would stay live.",
+        kind=REPEATED_INSERT,
+        fix="Load these messages, and then sync a full dump of the table to delete those rows. If such inserts are"
+        f" usual, run {allow_hint(log, REPEATED_INSERT)}.",
+        examples=affected.examples,
+    )
+    return (hazard,)
 
 
 def _set_positions(rows: DataFrame, condition: str, position: str) -> DataFrame:

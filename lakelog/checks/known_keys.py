@@ -15,6 +15,7 @@ from lakelog.latest.lookup import KeySet, collect_keys, look_up_rows
 from lakelog.latest.native_ranking import NativeReader
 from lakelog.log.append_conditions import AppendConditions
 from lakelog.metadata.tail import LogEnd, read_log_end
+from lakelog.model.acceptance import get_load
 from lakelog.model.input_settings import HAZARD_POLICY
 from lakelog.model.records import UNUSED_FIELD
 from lakelog.model.spark_functions import F
@@ -27,7 +28,7 @@ if TYPE_CHECKING:
     from lakelog.model.delta_types import DeltaType
     from lakelog.model.topic_log import TopicLog
 
-COLUMNS = ("key", "version", "tombstone")
+COLUMNS = ("key", "version", "tombstone", "value")
 # Raised while the latest table cannot be read, for example before a rebuild. That must not block appends.
 UNREADABLE = (Conflict, Damaged, Refused)
 
@@ -110,5 +111,5 @@ def _find_unused_natively(log: TopicLog, state: TopicState, names: list[str]) ->
 
 def _tolerate_errors(log: TopicLog) -> contextlib.suppress:
     """Let an append continue without the keys. A mere warning must not require that the writer can read them."""
-    is_optional = log.config.text(HAZARD_POLICY) == "warn"
+    is_optional = log.config.text(HAZARD_POLICY) == "warn" or not get_load().may_stop
     return contextlib.suppress(LakelogError) if is_optional else contextlib.suppress(*UNREADABLE)

@@ -12,45 +12,54 @@ from lakelog.ingest.inputs.opening import ORDER
 from lakelog.ingest.inputs.origin_columns import ORIGIN_COLUMNS
 from lakelog.ingest.inputs.tabular import EXTRA, TabularInput
 from lakelog.ingest.request import RecordSource, Request
+from lakelog.ingest.staging.examples import find_affected
+from lakelog.ingest.staging.row_hazards import is_from_future
 from lakelog.ingest.staging.spark import validate_records
 from lakelog.latest.fresh import read_topic_state
 from lakelog.latest.lookup import collect_keys, look_up_rows
 from lakelog.metadata.tail import LogEnd
-from lakelog.model.input_settings import HAZARD_POLICY
+from lakelog.model.hazards import Affected, Hazard, allow_hint, is_reported
+from lakelog.model.input_settings import SKIPPED_UPDATE
 from lakelog.model.mapping import RowMapping, find_references, parse_lift, split_conjuncts
 from lakelog.model.spark_functions import F
+from lakelog.model.text import format_count
 from lakelog.model.topic_log import TopicLog
 from lakelog.storage import frames
 
 if TYPE_CHECKING:
     from pyspark.sql import DataFrame
 
-STALE_ROWS = (
-    "where skipped newer rows of keys that the topic has, so their old rows stay. To delete a row when it stops"
-    " matching, use delete_when with the opposite condition instead."
-)
-
 
 def flag_skipped_rows(
     log: TopicLog, source: TabularInput | RecordSource, mapping: RowMapping, request: Request, end: LogEnd, now: int
 ) -> Request:
-    """Add a warning to the request of a source if ``where`` skips the newest row of a live key.
+    """Add a hazard to the request of a source if ``where`` skips the newest row of a live key.
 
     Cost: With ``where``, the input is parsed once more, and the keys of the skipped rows are looked up.
     """
     from pyspark.errors import PySparkException
 
     marking = _mark_instead_of_skipping(mapping)
-    if marking is None or log.config.text(HAZARD_POLICY) == "ignore":
+    if marking is None or not is_reported(log.config, SKIPPED_UPDATE):
         return request
     try:
         mapped = apply_mapping(source, marking, log.types, raw=False, ignore_unknown=True)
-        count = _count_stale_keys(log, mapped.request(log.types, ignore_unknown=True).rows, end, now)
+        stale = _find_stale_keys(log, mapped.request(log.types, ignore_unknown=True).rows, end, now)
     except (LakelogError, PySparkException) as error:
         # The skipped rows need not fit the mapping or the topic.
         logging.getLogger("lakelog").debug("%s: cannot check the rows that where skips: %s", log.name, error)
         return request
-    return replace(request, warnings={**request.warnings, STALE_ROWS: count}) if count else request
+    if not stale.count:
+        return request
+    # Deleting the keys would be unsafe, because ``where`` may select one of several shops that share ids.
+    hazard = Hazard(
+        f"where skips the newest row of {format_count(stale.count, 'key')} that the topic has, so the old row stays.",
+        kind=SKIPPED_UPDATE,
+        fix="To delete a row when it stops matching, replace where by delete_when with the opposite condition. If the"
+        f" skipped rows are about something else, run {allow_hint(log, SKIPPED_UPDATE)}.",
+        examples=stale.examples,
+    )
+    return replace(request, hazards=(*request.hazards, hazard))
 
 
 def _mark_instead_of_skipping(mapping: RowMapping) -> RowMapping | None:
@@ -78,19 +87,21 @@ def _mark_instead_of_skipping(mapping: RowMapping) -> RowMapping | None:
     return replace(mapping, select=select, where=" AND ".join(choices) or None)
 
 
-def _count_stale_keys(log: TopicLog, rows: DataFrame, end: LogEnd, now: int) -> int:
-    """Count the keys whose newest row is skipped, and that are live without it."""
+def _find_stale_keys(log: TopicLog, rows: DataFrame, end: LogEnd, now: int) -> Affected:
+    """Find the keys whose newest row is skipped, and that are live without it."""
     records = validate_records(log, rows, now, keep=("skipped",)).filter("problem IS NULL")
+    # The advice for a row from the future is to skip it.
+    records = records.filter(~(F.col("skipped") & is_from_future(log, now)))
     # A delete is not skipped for the columns that it lacks.
     skipped = F.col("skipped") & ~F.col("tombstone")
     batch = records.select("key", "tombstone", skipped.alias("skipped"), log.rule.version().alias("version"), *ORDER)
     batch = frames.checkpoint_lazily(batch, ordered=False)
     wanted = collect_keys(log, batch.filter("skipped"))
     if not wanted.count:
-        return 0
+        return Affected()
     current = look_up_rows(log, read_topic_state(log, known=end), wanted)
     stored = current.select("key", "tombstone", F.lit(False).alias("skipped"), "version")
     rank = "struct(version, src, block, row_order)" if log.rule.versioned else "struct(src, block, row_order)"
     is_stale = f"max_by(skipped, {rank}) AND NOT max_by(tombstone, if(skipped, NULL, {rank})) AS is_stale"
     keys = wanted.match(batch).unionByName(stored, allowMissingColumns=True).groupBy("key").agg(F.expr(is_stale))
-    return keys.filter("is_stale").count()
+    return find_affected(keys.filter("is_stale").select("key"))

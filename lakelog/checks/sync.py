@@ -17,6 +17,7 @@ from lakelog.ingest.staging.row_hazards import build_suspects
 from lakelog.latest.change_times import build_starts_too_late_sql, records_dump_times
 from lakelog.model import derived
 from lakelog.model.equality import build_comparable_sql
+from lakelog.model.input_settings import REORDERED_FILES
 from lakelog.model.records import build_timestamp
 from lakelog.model.row_rules import list_rule_input
 from lakelog.model.spark_functions import F
@@ -97,6 +98,7 @@ def compare_dump(
     dump.require_unchanged()
     counts = Counter({group["outcome"]: group["keys"] for group in groups})
     # The order of a dump's files does not matter.
+    hazards = tuple(hazard for hazard in dump.hazards if hazard.kind != REORDERED_FILES)
     dump = replace(dump, hazards=())
     warnings = dict(dump.warnings)
     if counts["invalid"] or any(group["is_doubtful"] for group in groups):
@@ -124,7 +126,7 @@ def compare_dump(
         rows = _add_dump_time(log, rows, dump_time)
     records = _build_records(rows.filter("outcome != 'erased'").filter(F.expr("outcome != 'late'") | keeps_late))
     return Difference(
-        Request(records, warnings=warnings, is_whole_dump=is_whole),
+        Request(records, warnings=warnings, hazards=hazards, is_whole_dump=is_whole),
         {name: counts[name] for name in OUTCOMES},
         live,
         sum(group["tied"] for group in groups),

@@ -66,7 +66,8 @@ class Request:
         changes: Set if the records are change events.
         formats: How the input writes dates and numbers as text.
         hazards: Sentences about valid input that probably damages data. The topic decides whether they are errors.
-        all_columns_expected: A column that no record has is a hazard. False for Python records and messages.
+        all_columns_expected: A column that no record has is reported. False for Python records and messages.
+        omits_nulls: An absent field means NULL, as in JSON. A missing column is then a notice, and no hazard.
         partial: Absent fields are completed later, so they are no hazard, and a key alone is no delete.
         files: The URIs of the files, if the plan of ``rows`` may not name them.
         large: The rows are the lines of JSON files that are large enough for Arrow to convert the usual ones.
@@ -93,6 +94,7 @@ class Request:
     formats: ValueFormats = ValueFormats()
     hazards: tuple[Hazard, ...] = ()
     all_columns_expected: bool = True
+    omits_nulls: bool = False
     partial: bool = False
     files: tuple[str, ...] = ()
     large: bool = False

@@ -20,7 +20,6 @@ from typing import Any, NamedTuple
 from lakelog.ingest.identity import InputIdentity
 from lakelog.log.source_positions import (
     DatabaseRead,
-    KafkaOffsets,
     SourcePosition,
     TableVersion,
     find_superseded,
@@ -189,8 +188,6 @@ class SourceToken(Token):
         start = f"{self.source}\n{first.name}"
         if isinstance(position, TableVersion):
             return Binding(f"{first.content}\n{start}\n{position.version}")
-        if isinstance(position, KafkaOffsets):
-            return Binding(start, ",".join(f"{index}={end}" for index, end in sorted(position.ends.items())))
         return Binding(start, covers_findings=isinstance(position, DatabaseRead))
 
     @property

@@ -11,7 +11,7 @@ import contextlib
 import hashlib
 import json
 import re
-from collections.abc import Callable, Iterable, Iterator, Sequence
+from collections.abc import Callable, Iterator, Mapping, Sequence
 from contextvars import ContextVar
 from typing import NamedTuple
 
@@ -20,7 +20,7 @@ from lakelog.model.input_settings import ALLOWABLE_HAZARDS
 
 # A topic remembers this many ids, and forgets the oldest first.
 MAX_ACCEPTED = 100
-_ID = re.compile(r"(?P<kind>[a-z_]+):[0-9a-f]{10}(?:@(?P<end>[\w=,.]+))?")
+_ID = re.compile(r"(?P<kind>[a-z_]+):[0-9a-f]{10}(?:@(?P<end>[\w=,.-]+))?")
 
 
 class Binding(NamedTuple):
@@ -28,7 +28,7 @@ class Binding(NamedTuple):
 
     Attributes:
         input: What identifies it, such as a file's name and digest, a table's version, or a stream's start offsets.
-        end: Where a load from a stream ends, in letters, digits and ``=,.``.
+        end: Where a load from a stream ends. See `bind_offsets`.
         covers_findings: The input can change under the same name, as a database table does. The id then also covers the
             columns and example rows of the hazard.
     """
@@ -80,14 +80,19 @@ def _enter(load: Load) -> Iterator[None]:
         _load.reset(token)
 
 
-def list_accepted_ends(accepted: Iterable[str], start: str) -> list[str]:
-    """List the `Binding.end` of each accepted load of a stream whose `Binding.input` is ``start``."""
-    ends = []
-    for text in accepted:
+def bind_offsets(start: str, ends: Mapping[str, int]) -> Binding:
+    """Tie an accepted hazard to the messages from a stream's position ``start`` up to each partition's end offset."""
+    return Binding(start, ",".join(f"{partition}={end}" for partition, end in sorted(ends.items())))
+
+
+def find_accepted_offsets(accepted: Sequence[str], start: str) -> dict[str, int]:
+    """Return the ends of the last accepted `bind_offsets` with this start, or nothing. The next load stops there."""
+    for text in reversed(accepted):
         match = _ID.fullmatch(text)
         if match and match["end"] and Binding(start, match["end"]).build_id(match["kind"]) == text:
-            ends.append(match["end"])
-    return ends
+            pairs = [item.split("=") for item in match["end"].split(",")]
+            return {partition: int(end) for partition, end in pairs}
+    return {}
 
 
 def parse_ids(given: object) -> list[str]:

@@ -99,6 +99,11 @@ def _build_choice_parser(*choices: str, blank: str | None = None, any_case: bool
     return parse
 
 
+def _parse_hazard_policy(text: str) -> str:
+    # Setups have written this spelling of ``fail`` into users' lakelog.toml files.
+    return "fail" if text == "fail_except_missing" else _build_choice_parser("fail", "warn", "ignore")(text)
+
+
 def _parse_fraction(text: str) -> float:
     try:
         number = float(text)
@@ -238,10 +243,10 @@ SETTINGS: Mapping[str, Setting] = {
         ),
         Setting(
             "input.hazards",
-            "warn",
-            _build_choice_parser("warn", "fail", "fail_except_missing", "ignore"),
-            "how to handle valid input that probably damages data: warn, fail, fail_except_missing (a missing column"
-            " only warns) or ignore",
+            "fail",
+            _parse_hazard_policy,
+            "how to handle valid input that would probably give wrong rows: fail (stop before the write), warn or"
+            " ignore",
         ),
         Setting(
             input_settings.ALLOWED_HAZARDS,

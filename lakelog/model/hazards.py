@@ -9,6 +9,7 @@ from __future__ import annotations
 
 import copy
 from collections.abc import Mapping, Sequence
+from dataclasses import dataclass
 from typing import Any, Protocol
 
 from lakelog.errors import NOTHING_WRITTEN, InvalidRequest
@@ -19,14 +20,11 @@ from lakelog.model.input_settings import (
     ALLOWABLE_HAZARDS,
     ALLOWED_HAZARDS,
     HAZARD_POLICY,
-    MISSING_COLUMNS,
-    MISSING_KEYS,
 )
 
-# These only warn under ``fail_except_missing``. JSON writers omit nulls, and Kafka's retention removes keys.
-ROUTINELY_MISSING = (MISSING_COLUMNS, MISSING_KEYS)
 # A message shows this many example rows of a hazard.
 MAX_EXAMPLES = 3
+MAX_CELL_LENGTH = 60
 
 
 class Configured(Protocol):
@@ -50,8 +48,8 @@ class Hazard(str):
 
     Attributes:
         kind: Its name in ``input.hazards.allowed``.
-        fix: How to declare the intent for good. By default, the error advises to correct the input or to allow this
-            kind. The error adds the command that accepts the load once.
+        fix: How to correct the input or declare the intent. The error adds the command that accepts the load once, and
+            the one that allows this kind for good, unless the fix has that already or the hazard always stops.
         examples: Some affected rows or keys, as the topic would store them. Raw input could reveal a hashed value.
         binding: The input that accepting this hazard applies to. By default, that is the input of the current append.
         always_stops: It also stops a topic whose policy is ``warn`` or ``ignore``, unless its kind is allowed.
@@ -112,8 +110,21 @@ class Hazard(str):
         return f"{self} For example: {'; '.join(self.examples)}." if self.examples else str(self)
 
 
-class Caution(Hazard):
-    """A hazard that only warns under every policy, because topics that reject hazards have always loaded such input."""
+@dataclass(frozen=True)
+class Affected:
+    """The number of keys to which a hazard applies, and the `Hazard.examples` among them."""
+
+    count: int = 0
+    examples: Sequence[str] = ()
+
+
+def format_example(row: Mapping[str, Any]) -> str:
+    """Format a row as ``id=7, status=paid``. The fields of a struct take its place, and NULLs are left out."""
+    cells = []
+    for name, item in row.items():
+        fields = item if isinstance(item, Mapping) else {name: item}
+        cells += [f"{field}={str(cell)[:MAX_CELL_LENGTH]}" for field, cell in fields.items() if cell is not None]
+    return ", ".join(cells)
 
 
 def locate_hazard(hazard: Hazard, file: str) -> Hazard:
@@ -161,18 +172,20 @@ def apply_policy(topic: Configured, hazards: Mapping[Hazard, int]) -> dict[str, 
 
 
 def _stops(config: TopicConfig, hazard: Hazard) -> bool:
-    if hazard.kind in config.names(ALLOWED_HAZARDS) or not get_load().may_stop or isinstance(hazard, Caution):
+    if hazard.kind in config.names(ALLOWED_HAZARDS) or not get_load().may_stop:
         return False
-    policy = config.text(HAZARD_POLICY)
-    if policy == "fail_except_missing" and hazard.kind not in ROUTINELY_MISSING:
-        return True
-    return hazard.always_stops or policy == "fail"
+    return hazard.always_stops or config.text(HAZARD_POLICY) == "fail"
+
+
+def _needs_allow_hint(topic: Configured, hazard: Hazard) -> bool:
+    has_own_advice = hazard.always_stops and bool(hazard.fix)
+    return not has_own_advice and allow_hint(topic, hazard.kind) not in hazard.fix
 
 
 def _build_error(topic: Configured, hazards: Sequence[Hazard]) -> InvalidRequest:
-    fixes = list(dict.fromkeys(hazard.fix for hazard in hazards if hazard.fix))
-    if kinds := dict.fromkeys(hazard.kind for hazard in hazards if not hazard.fix):
-        fixes.append(f"Correct the input, or allow it with {allow_hint(topic, *kinds)}.")
+    fixes = list(dict.fromkeys(hazard.fix or "Correct the input." for hazard in hazards))
+    if kinds := dict.fromkeys(hazard.kind for hazard in hazards if _needs_allow_hint(topic, hazard)):
+        fixes.append(f"To load all such input from now on, run {allow_hint(topic, *kinds)}.")
     ids = list(dict.fromkeys(hazard.build_id() for hazard in hazards))
     fixes.append(f"To accept only this load as it is, run {accept_hint(topic.name, ids)} and load it again.")
     details: dict[str, Any] = {"hazards": list(map(str, hazards)), "accept": ids}

@@ -24,12 +24,13 @@ ROW_HAZARDS = (EMPTY_ORDER, FUTURE_ORDER, PADDED_KEY, ZERO_PADDED, TOTAL_ROW)
 
 # Hazards of an input's columns.
 
-#: No record of a file or DataFrame has a value column, so NULL replaces the current values. To add the column, use
-#: ``--select '*, NULL AS item'``.
+#: A CSV file, a Parquet file or a DataFrame lacks a column, so NULL would replace a stored value. To add the column,
+#: use ``--select '*, NULL AS item'``. In JSON, an omitted field is NULL, and does not stop.
 MISSING_COLUMNS = "missing_columns"
-#: The missing column orders the topic, so the updates lose.
+#: The missing column orders the topic, so an update loses to the stored row.
 MISSING_ORDER = "missing_order"
-#: A database table no longer has a column, so NULL replaces the current values.
+#: A table of a database other than PostgreSQL lacks a column. It may only be hidden from the user, and NULL would
+#: replace its values.
 DROPPED_COLUMN = "dropped_column"
 #: A file lacks a column and brings a new one. If that is a rename, the values are split between both. If it is not,
 #: list the new one in ``inferred.columns``.
@@ -71,18 +72,29 @@ FILE_HAZARDS = (REORDERED_FILES, LATE_FILE, COPIED_FILE, UNSYNCED_DUMP, EMPTY_DU
 #: ``delete_when`` misses another spelling, such as ``d`` for ``D``, or matches ``""``. Deletes are lost, or live rows
 #: are deleted.
 MISSED_DELETE = "missed_delete"
-#: A transform returns fewer deletes than it got, so deleted rows may stay. This only warns.
+#: A transform drops the delete of a live key, or of a key that cannot be traced, so the deleted row stays.
 DROPPED_DELETES = "dropped_deletes"
+#: ``where`` skips the newest row of a live key, so its old row stays. To delete such rows, use ``delete_when``.
+SKIPPED_UPDATE = "skipped_update"
+#: After a full load, AWS DMS updates a key that the topic lacks. That is how it sends a changed primary key, so the old
+#: row stays.
+UNKNOWN_KEY = "unknown_key"
+#: Maxwell inserts a key that is live. The table was probably truncated, which it does not report, so old rows stay.
+REPEATED_INSERT = "repeated_insert"
+#: A Delta source replaces a row by one with a lower ordering value, which loses, so the earlier values stay.
+LOWERED_ORDER = "lowered_order"
+#: A Delta source removes the winning row of a key and keeps its older rows, so the removed values stay.
+REMOVED_WINNER = "removed_winner"
 #: An old record follows a delete without a version, so the key returns.
 REVIVED_KEY = "revived_key"
 #: A record has the version of a row that a sync deleted, so the key returns.
 TIED_DELETE = "tied_delete"
-#: One Delta commit, the first read of a Delta source, or one transformed file has different rows for a key, and the
-#: topic has no ordering column. Either row may win. If the rows tie in the ordering columns, this only warns.
+#: One Delta commit, the first read of a Delta source, or one transformed file has different rows for a key, and no
+#: ordering column decides between them. Either row may be published.
 UNORDERED_ROWS = "unordered_rows"
 #: Several Kafka partitions change one key, and nothing orders the changes, so either may win.
 UNORDERED_PARTITIONS = "unordered_partitions"
-#: A compacted Kafka topic no longer has live keys, perhaps through retention, so deleted rows may stay.
+#: A compacted Kafka topic no longer has live keys, and is not known to delete by retention, so deleted rows may stay.
 MISSING_KEYS = "missing_keys"
 #: A database's new snapshot lacks live keys, so deleted rows stay.
 SNAPSHOT_LACKS_KEYS = "snapshot_lacks_keys"
@@ -97,6 +109,11 @@ INHERITED_VALUES = "inherited_values"
 KEY_HAZARDS = (
     MISSED_DELETE,
     DROPPED_DELETES,
+    SKIPPED_UPDATE,
+    UNKNOWN_KEY,
+    REPEATED_INSERT,
+    LOWERED_ORDER,
+    REMOVED_WINNER,
     REVIVED_KEY,
     TIED_DELETE,
     UNORDERED_ROWS,

@@ -10,7 +10,6 @@ from lakelog import Lake, LakelogError
 from lakelog.api.operations.appending.bulk_load import BULK_CHECKS
 from lakelog.api.operations.appending.checklist import CHECKS, STATED_ROW_CHECKS
 from lakelog.checks import adopted_keys
-from lakelog.checks.skipped_rows import STALE_ROWS
 from lakelog.model.results.erasure import BROUGHT_BACK
 
 NAMES = [check.name for check in CHECKS.checks]
@@ -85,6 +84,7 @@ def test_each_writer_asks_each_check_in_order(topic, tmp_path, monkeypatch):
 
 @pytest.mark.long
 def test_each_writer_gives_the_same_warnings_and_rows(topic, tmp_path):
+    topic.configure({"input.hazards": "warn"})
     # Each writer has a key that is erased (1x), one that a sync deletes (2x), one that stays (3x) and a new one (4x).
     append_natively(topic, tmp_path, build_rows([10, 11, 12, 20, 21, 22, 30, 31, 32], 5))
     sync(topic, tmp_path, build_rows([10, 11, 12, 30, 31, 32], 5))
@@ -101,7 +101,8 @@ def test_each_writer_gives_the_same_warnings_and_rows(topic, tmp_path):
     topic.configure({"keep.columns": "name", "adopt.late.keys": "ignore"})
     for index, write in enumerate([append, load]):
         rows = [*build_rows([30 + index], 6, name=None), *build_rows([40 + index], 9)]
-        assert write(topic, tmp_path, rows, where="rev < 9").warnings == {STALE_ROWS: 1}, write
+        (skipped,) = write(topic, tmp_path, rows, where="rev < 9").warnings
+        assert f"newest row of 1 key that the topic has, so the old row stays. For example: id={40 + index}." in skipped
         row = Lake(topic.root).topic("t").get(30 + index, fresh=True)
         assert (row["rev"], row["name"]) == (6, "a")
     with pytest.raises(LakelogError, match="which has keep.columns") as refused:

@@ -4,8 +4,7 @@ from pathlib import Path
 
 import pytest
 
-from lakelog import Conflict
-from lakelog.checks.skipped_rows import STALE_ROWS
+from lakelog import Conflict, InvalidRequest
 from lakelog.model.results.erasure import BROUGHT_BACK
 from tests.printed import run_printed
 
@@ -48,9 +47,12 @@ def test_bulk_load_resumes_with_a_condition_kept_values_and_a_new_column(lake, s
     topic.append([{"id": key, "name": "old", "price": 1.0} for key in (1, 2)])
     path = write_file("1.csv", "id;name;price;city", "1;-;2,5;Oslo", "2;b;3;Rome", "3;c;4;Bern", "3;-;5,5;Graz")
     options = {"identity": path, "chunk": 2, "where": "id != 2", "null": "-", "decimal_comma": True}
+    with pytest.raises(InvalidRequest, match="where skips the newest row of 1 key") as stopped:
+        topic.load(path, **options)
+    topic.resume(accept=stopped.value.details["accept"])
     with pytest.raises(KeyboardInterrupt):
         topic.load(path, tell=interrupt, **options)
-    assert topic.load(path, **options).warnings[STALE_ROWS] == 1
+    assert "For example: id=2." in " ".join(topic.load(path, **options).warnings)
     assert sum(topic.ends().values()) == 5
     topic.merge()
     topic.publish()

@@ -115,8 +115,10 @@ def test_dms_directory_without_headers(lake, tmp_path):
     }
     topic = lake.create_topic("vans", key="id BIGINT", value="name STRING, seats INT")
     source = DirectorySource(write(tmp_path / "in", files), recursive=True, mapping=DMS)
-    (warning,) = append_from(topic, [source])[0].warnings
-    assert "their fields were taken as id, name, seats" in warning
+    with pytest.raises(InvalidRequest, match="their fields were taken as id, name, seats"):
+        append_from(topic, [source])
+    source = source.override({"columns": "id,name,seats"})
+    assert append_from(topic, [source])[0].warnings == {}
     expected = [(1, "Van Ace", 3), (3, "Van Gamma", 5), (4, None, None), (5, "NULL", None)]
     assert read_rows(topic, "id", "name", "seats") == expected
 
@@ -126,8 +128,9 @@ def test_dms_directory_without_headers(lake, tmp_path):
     write(
         tmp_path / "in", {"20260301-101500123.csv": "I,6,Van Zeta,1\nU,6,Van Zeta,2\nU,1,Van Ace,4\nU,7,Van Gamma,5\n"}
     )
-    warnings = append_from(topic, [source.override({"columns": "id,name,seats"})])[0].warnings
-    assert warnings == {FILES_GONE: 0, UNKNOWN_KEYS: 1}
+    topic.configure({"input.hazards": "warn"})
+    warnings = " ".join(append_from(topic, [source])[0].warnings)
+    assert FILES_GONE in warnings and f"{UNKNOWN_KEYS} For example: id=7." in warnings
 
 
 @pytest.mark.long

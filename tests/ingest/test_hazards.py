@@ -31,7 +31,8 @@ def test_column_missing_from_a_whole_file_is_reported(lake, write_file):
         f"{paths[2]} has keys but no values, which deletes those keys. If you mean to, set the tombstone flag.": 1,
         f"{paths[3]} {NO_ITEM}": 2,
     }
-    path = write_file("in.csv", "id,qty", "2,70")
+    # No row loses anything by these files.
+    path = write_file("in.csv", "id,qty", "5,70")
     assert topic.append(path).warnings == {f"{path} {NO_REVISION}": 1, f"{path} {NO_ITEM}": 1}
 
 
@@ -41,12 +42,13 @@ def test_fail_rejects_a_parquet_file_with_only_keys(lake, tmp_path):
     full, keys = tmp_path / "full.parquet", tmp_path / "only keys.parquet"
     parquet.write_table(pyarrow.table({"key": ["a", "b"], "value": [1, None]}), full)
     parquet.write_table(pyarrow.table({"key": ["a"]}), keys)
-    for source in (keys, [full, keys]):
-        with pytest.raises(
-            InvalidRequest, match="only keys.parquet has keys but no values.*hazards.allowed.*only_keys"
-        ):
-            topic.append(source)
+    message = "only keys.parquet has keys but no values.*key=a.*hazards.allowed.*only_keys"
+    with pytest.raises(InvalidRequest, match=message):
+        topic.append([full, keys])
     assert topic.ends() == {0: 0}
+    topic.append(full)
+    with pytest.raises(InvalidRequest, match=message):
+        topic.append(keys)
     assert topic.append(pyarrow.table({"key": ["a"], "tombstone": [True]})).warnings == {}
     topic.configure({"input.hazards": "warn"})
     assert list(topic.load(str(keys), identity="keys").warnings.values()) == [1]
@@ -73,6 +75,7 @@ def test_missing_column_of_a_wide_topic_is_named(lake):
     names = [f"c{index}" for index in range(70)]
     value = ", ".join(f"{name} BIGINT" for name in names)
     topic = lake.create_topic("t", key=KEY, value=value, config={"input.hazards": "fail"})
+    topic.append({"id": 1, "c69": 1})
     with pytest.raises(InvalidRequest, match="The input has no column c61, c62, c69,"):
         topic.append(pyarrow.table({name: [1] for name in ("id", *names[:61], *names[63:69])}))
 

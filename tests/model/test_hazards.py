@@ -12,7 +12,8 @@ from lakelog.model.acceptance import (
     Binding,
     add_ids,
     bind_input,
-    list_accepted_ends,
+    bind_offsets,
+    find_accepted_offsets,
     never_stop,
     parse_ids,
 )
@@ -26,7 +27,7 @@ REFERENCE = Path(__file__).parents[2] / "docs" / "guides" / "data-quality.md"
 
 
 def report(kinds, accepted=(), **settings):
-    topic = SimpleNamespace(name="t", config=TopicConfig({"input.hazards": "fail", **settings}), accepted=accepted)
+    topic = SimpleNamespace(name="t", config=TopicConfig(settings), accepted=accepted)
     return apply_policy(topic, {Hazard(kind, kind=kind): 1 for kind in kinds})
 
 
@@ -82,10 +83,10 @@ def test_an_accept_of_a_database_read_covers_its_columns_and_keys():
 
 
 def test_an_accept_of_a_stream_records_where_the_load_ended():
-    with bind_input(lambda: Binding("orders 0:10", "0=25,1=7")):
+    with bind_input(lambda: bind_offsets("orders 0:10", {"db.orders-0": 25, "1": 7})):
         ids = stop(["revived_key"]).details["accept"]
-    assert list_accepted_ends(parse_ids(ids), "orders 0:10") == ["0=25,1=7"]
-    assert list_accepted_ends(ids, "orders 0:25") == []
+    assert find_accepted_offsets(parse_ids(ids), "orders 0:10") == {"db.orders-0": 25, "1": 7}
+    assert find_accepted_offsets(ids, "orders 0:25") == {}
 
 
 def test_records_never_stop_unless_a_source_has_bound_them():

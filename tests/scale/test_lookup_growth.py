@@ -9,9 +9,9 @@ import os
 import pytest
 from pyspark.sql import functions as F
 
-from lakelog import BatchAppender
+from lakelog import BatchAppender, InvalidRequest
 from lakelog.api.operations.appending.sync import restrict_to_listed_keys, sync_rows
-from lakelog.checks import adopted_keys, cdc, key_updates, skipped_rows
+from lakelog.checks import adopted_keys, key_updates
 from lakelog.checks.split_keys import SPLIT_KEYS
 from lakelog.model import topic_defaults
 from lakelog.model.changes import POSITION_ORDERING
@@ -127,9 +127,11 @@ def soft_delete(bed, measure):
 @case
 def where(bed, measure):
     topic = load(bed)
-    for condition, warnings in (("rev > 0", {}), ("id % 2 = 0", {skipped_rows.STALE_ROWS: CHANGES // 2})):
-        with bed.measure("where"):
-            assert topic.append(select_newest(bed, "2 AS rev", "'new' AS name"), where=condition).warnings == warnings
+    changes = select_newest(bed, "2 AS rev", "'new' AS name")
+    with bed.measure("where"):
+        assert topic.append(changes, where="rev > 0").warnings == {}
+    with bed.measure("where"), pytest.raises(InvalidRequest, match=f"newest row of {CHANGES // 2:,} keys"):
+        topic.append(changes, where="id % 2 = 0")
 
 
 @case
@@ -290,6 +292,7 @@ def merge_into_table(bed, measure, **options):
         f"MERGE INTO {table} t USING (FROM range({bed.rows - 2}, {bed.rows})) s ON t.id = s.id"
         " WHEN MATCHED AND s.id % 2 = 1 THEN DELETE WHEN MATCHED THEN UPDATE SET rev = 0"
     )
+    topic.configure({"input.hazards": "warn"})
     with measure:
         (taken,) = append_from(topic, [source])
     assert taken.records == 2 and read_newest(bed, topic) is None
@@ -404,8 +407,8 @@ def maxwell_inserts(bed, measure):
     insert("1", range(bed.rows - CHANGES), 100)
     insert("2", range(bed.rows - CHANGES, bed.rows), 100)
     topic.merge()
-    with measure:
-        assert insert("3", range(bed.rows - 1, bed.rows + CHANGES), 200) == {cdc.REPEATED_INSERTS: 1}
+    with measure, pytest.raises(InvalidRequest, match="insert 1 key that the topic already has"):
+        insert("3", range(bed.rows - 1, bed.rows + CHANGES), 200)
 
 
 @case
@@ -414,7 +417,7 @@ def dms_update(bed, measure):
     rows = [{"id": key, "rev": 2, "name": "new"} for key in range(bed.rows - CHANGES, bed.rows + 1)]
     file = write_records(bed, "1", *[{"data": row, "metadata": {"operation": "update"}} for row in rows])
     with measure:
-        assert topic.append(file, decode="dms").warnings == {key_updates.UNKNOWN_KEYS: 1}
+        assert topic.append(file, decode="dms").warnings == {f"{key_updates.UNKNOWN_KEYS} {key_updates.REMEDY}": 1}
 
 
 @pytest.mark.filterwarnings("ignore::lakelog.LakelogWarning")

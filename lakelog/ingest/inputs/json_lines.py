@@ -57,7 +57,8 @@ class JsonLines(RecordSource):
         )
         if not (origin.held or self.mapped):
             rows = spark_json.add_warnings(rows, types)
-        return replace(origin, rows=rows, all_columns_expected=origin.all_columns_expected and not origin.held)
+        all_columns_expected = origin.all_columns_expected and not origin.held
+        return replace(origin, rows=rows, all_columns_expected=all_columns_expected, omits_nulls=True)
 
     def infer_types(self, declared: Types | None = None) -> Types:
         """Infer the types of all lines in one Spark job, skipping invalid lines."""

@@ -122,7 +122,7 @@ class KafkaRecords(RecordSource):
             )
         elif not (self.single_partition or self.partitioned) and self.mirrored is None:
             request = replace(request, combines_partitions="partition" in self._list_columns())
-        return replace(request, offsets=not self.files, mirrored=self.mirrored, partial=self.partial)
+        return replace(request, offsets=not self.files, mirrored=self.mirrored, omits_nulls=True, partial=self.partial)
 
     def infer_types(self, declared: Types | None = None) -> Types:
         """Derive the key and value types from all valid messages, in one Spark job.

@@ -5,28 +5,28 @@ from __future__ import annotations
 import difflib
 import functools
 import operator
-from collections.abc import Collection, Mapping, Sequence
+from collections.abc import Mapping, Sequence
 from typing import TYPE_CHECKING
 
 from lakelog.ingest.columns import build_names_sql, list_names
 from lakelog.ingest.files.file_order import format_file_path
 from lakelog.ingest.inputs.tabular import DELETE_FLAGS, flatten_type
 from lakelog.ingest.request import DOUBTFUL_DELETE, LEADING_ZEROS, Request
+from lakelog.ingest.staging.missing_columns import describe_missing, find_losses
 from lakelog.ingest.values.texts import is_number
 from lakelog.model.config import INFERRED
-from lakelog.model.hazards import Hazard, apply_policy, is_reported
+from lakelog.model.hazards import Hazard, apply_policy, is_reported, locate_hazard
 from lakelog.model.hints import cli_hint, locate_source_option
 from lakelog.model.input_settings import (
     EMPTY_ORDER,
     HAZARD_POLICY,
     MISSED_DELETE,
     MISSING_COLUMNS,
-    MISSING_ORDER,
     NEW_DELETE_FLAG,
-    ONLY_KEYS,
     RENAMED_COLUMN,
 )
 from lakelog.model.records import UNUSED_FIELD
+from lakelog.model.spark_functions import F
 from lakelog.model.text import choose_hint, format_count
 
 if TYPE_CHECKING:
@@ -67,11 +67,11 @@ def list_masks(rows: DataFrame) -> list[str]:
 
 
 def check_hazards(
-    log: TopicLog, request: Request, groups: Sequence[Row], of_rows: Mapping[Hazard, int]
+    log: TopicLog, request: Request, accepted: DataFrame, groups: Sequence[Row], of_rows: Mapping[Hazard, int]
 ) -> dict[str, int]:
     """Return the warnings for a staged request. Each group has the bitwise AND and the count of each mask.
 
-    ``of_rows`` are the hazards of single rows, from `row_hazards.confirm_suspects`.
+    ``accepted`` are the rows to write. ``of_rows`` are the hazards of single rows, from `row_hazards.confirm_suspects`.
 
     Raises:
         InvalidRequest: There is a hazard, and the topic rejects those.
@@ -86,6 +86,7 @@ def check_hazards(
             masks[group["src"]] = masks.get(group["src"], mask) & mask
             counts[group["src"]] = counts.get(group["src"], 0) + parts[0][1]
     hazards = dict.fromkeys(request.hazards, 0)
+    notices: dict[str, int] = {}
     is_files = any(group["src"] for group in groups) and request.changes is None and not request.offsets
     if is_files:
         hazards |= dict.fromkeys(_describe_new_flags(request.new_columns), 0)
@@ -105,15 +106,37 @@ def check_hazards(
         absent = [name for name in absent if name not in unused]
         # A column that a later file of the batch adds has no values to lose.
         missing = [name for name in absent if name not in request.new_columns]
-        sentences = describe_missing(subject, missing, log.rule.columns, only_keys=bool(mask & 1))
+        found = describe_missing(log, subject, missing, log.rule.columns, only_keys=bool(mask & 1))
         if is_files and not mask & 1 and is_reported(log.config, RENAMED_COLUMN):
-            sentences = _describe_rename(log, request, subject, absent) or sentences
-        for sentence in sentences:
-            if request.changes is not None and missing and not mask & 1:
-                sentence = Hazard(sentence + _advise_rename(missing, names), kind=sentence.kind)
-            sentence.file = file
-            hazards[sentence] = sum(counts[source] for source in sources)
-    return apply_policy(log, add_row_hazards(log, hazards, of_rows))
+            found = _describe_rename(log, request, subject, absent) or found
+        count = sum(counts[source] for source in sources)
+        for hazard in found:
+            if not is_reported(log.config, hazard.kind):
+                continue
+            if confirmed := _confirm_missing(log, request, locate_hazard(hazard, file), accepted, sources):
+                hazards[confirmed] = count
+            elif request.changes is not None and missing:
+                notices[hazard + _advise_rename(missing, names)] = count
+            else:
+                notices[str(hazard)] = count
+    return notices | apply_policy(log, add_row_hazards(log, hazards, of_rows))
+
+
+def _confirm_missing(
+    log: TopicLog, request: Request, hazard: Hazard, accepted: DataFrame, sources: Sequence[str | None]
+) -> Hazard | None:
+    """Return the hazard of the columns that some files lack, with its examples, or None if no row loses by it."""
+    if hazard.kind == MISSING_COLUMNS and request.omits_nulls:
+        return None
+    if hazard.kind == RENAMED_COLUMN or request.read_known_keys is None:
+        return hazard
+    is_in_files = F.coalesce("src", F.lit("")).isin([source or "" for source in sources])
+    lacking = accepted.filter(is_in_files & F.col(f"{MASK_PREFIX}0").isNotNull())
+    losses = find_losses(log, hazard, lacking, accepted, request.read_known_keys)
+    if losses is None:
+        return hazard
+    hazard.examples = losses.examples
+    return hazard if losses.count else None
 
 
 def add_row_hazards(log: TopicLog, hazards: Mapping[Hazard, int], of_rows: Mapping[Hazard, int]) -> dict[Hazard, int]:
@@ -171,31 +194,3 @@ def _advise_rename(missing: Sequence[str], names: Sequence[str]) -> str:
     present = [name for name in names if name not in missing]
     (new,) = difflib.get_close_matches(old, present, n=1, cutoff=0.5) or ["NEW_NAME"]
     return f' If the source renamed it, select "* EXCEPT ({new}), coalesce({new}, {old}) AS {old}".'
-
-
-def describe_missing(
-    subject: str, missing: Sequence[str], ordering: Collection[str], *, only_keys: bool
-) -> list[Hazard]:
-    """Describe the effect of the value columns that a whole file or DataFrame lacks."""
-    if only_keys:
-        problem = f"{subject} has keys but no values, which deletes those keys."
-        return [Hazard(f"{problem} If you mean to, set the tombstone flag.", kind=ONLY_KEYS)]
-    sentences: list[Hazard] = []
-    if names := [name for name in missing if name in ordering]:
-        sentences.append(
-            Hazard(
-                f"{subject} has no ordering column {', '.join(names)}, so its updates lose to rows that have one.",
-                kind=MISSING_ORDER,
-                columns=names,
-            )
-        )
-    if names := [name for name in missing if name not in ordering and name != UNUSED_FIELD]:
-        listed = ", ".join(names[:10]) + (f" and {len(names) - 10} more" if len(names) > 10 else "")
-        sentences.append(
-            Hazard(
-                f"{subject} has no column {listed}, so NULL replaces the current values.",
-                kind=MISSING_COLUMNS,
-                columns=names,
-            )
-        )
-    return sentences

@@ -13,6 +13,7 @@ from lakelog.ingest.inputs.json_lines import require_string_map_keys
 from lakelog.ingest.inputs.opening import list_paths
 from lakelog.ingest.staging import hazards, native_hazards
 from lakelog.ingest.staging.invalid_records import summarize_problems
+from lakelog.ingest.staging.missing_columns import describe_missing, find_native_losses
 from lakelog.ingest.staging.native_tables import RowParser
 from lakelog.ingest.staging.spark import build_negative_offsets_error
 from lakelog.ingest.values import leading_zeros
@@ -21,8 +22,8 @@ from lakelog.ingest.values import serialization as values
 from lakelog.ingest.values.native import LineParser
 from lakelog.ingest.values.native_records import NewColumn, Record, RecordProblem
 from lakelog.model.expected_offsets import UNCONDITIONAL
-from lakelog.model.hazards import Hazard, apply_policy
-from lakelog.model.input_settings import ALIASES, HAZARD_POLICY, parse_aliases
+from lakelog.model.hazards import Hazard, apply_policy, is_reported
+from lakelog.model.input_settings import ALIASES, HAZARD_POLICY, ONLY_KEYS, parse_aliases
 from lakelog.model.problems import WRONG_FIELDS
 from lakelog.model.records import MAX_TIMESTAMP_MS, MIN_TIMESTAMP_MS
 from lakelog.model.segments import PartitionBatch
@@ -111,7 +112,7 @@ def stage_input(
         NotReady: The input has a column to add to the topic (NEEDS_SPARK).
     """
     policy = log.config.text("unknown.columns")
-    found = {}
+    missing: dict[Hazard, int] = {}
     try:
         if isinstance(collected, list):
             rows = _validate_all(log, collected, LineParser(log.types, policy).parse, now, listed)
@@ -119,7 +120,7 @@ def stage_input(
         else:
             parser = RowParser(collected, log.types, policy)
             rows = _validate_all(log, parser.read_rows(), parser.parse, now, listed)
-            found = _find_hazards(log, parser, rows, find_unused(log, list(parser.missing)))
+            missing = _find_missing(log, parser, rows, find_unused(log, list(parser.missing)))
             zeros = parser.count_leading_zeros(log.types)
     except NewColumn as column:
         raise build_needs_spark_error(f"Adding the column {column} to {log.name}", log.root) from None
@@ -133,8 +134,11 @@ def stage_input(
     shares = {partition: _summarize(partition, share, now) for partition, share in by_partition.items()}
     conditional = any(record.conditional for record in rows)
     of_rows = native_hazards.find_hazards(log, rows, collected, now, look_up=look_up, file=file)
-    found = hazards.add_row_hazards(log, found, of_rows)
-    warnings = apply_policy(log, found) | ({} if log.config.text(HAZARD_POLICY) == "ignore" else zeros)
+    confirmed = {hazard: count for hazard, count in missing.items() if _confirm_missing(log, hazard, rows, look_up)}
+    warnings = {str(hazard): count for hazard, count in missing.items() if hazard not in confirmed}
+    warnings |= apply_policy(log, hazards.add_row_hazards(log, confirmed, of_rows))
+    if log.config.text(HAZARD_POLICY) != "ignore":
+        warnings |= zeros
     return NativeBatch(rows, by_partition, shares, conditional, warnings)
 
 
@@ -162,7 +166,7 @@ def _validate_all(
     return rows
 
 
-def _find_hazards(log: TopicLog, parser: RowParser, rows: Sequence[Record], unused: Sequence[str]) -> dict[Hazard, int]:
+def _find_missing(log: TopicLog, parser: RowParser, rows: Sequence[Record], unused: Sequence[str]) -> dict[Hazard, int]:
     """Describe the effect of missing columns on the records that are not explicit deletes."""
     has_value = "value" in parser.columns
     affected = [row for row in rows if not row.tombstone and not (has_value and row.value is None)]
@@ -170,8 +174,16 @@ def _find_hazards(log: TopicLog, parser: RowParser, rows: Sequence[Record], unus
         return {}
     only_keys = all(row.value is None for row in affected)
     missing = [name for name in parser.missing if name not in unused]
-    sentences = hazards.describe_missing("The input", missing, log.rule.columns, only_keys=only_keys)
-    return dict.fromkeys(sentences, len(affected))
+    found = describe_missing(log, "The input", missing, log.rule.columns, only_keys=only_keys)
+    return {hazard: len(affected) for hazard in found if is_reported(log.config, hazard.kind)}
+
+
+def _confirm_missing(log: TopicLog, hazard: Hazard, rows: Sequence[Record], look_up: native_hazards.LookUp) -> bool:
+    """Return whether a stored row loses by a missing column, and give the hazard its examples."""
+    lacking = [row for row in rows if row.key is not None and (hazard.kind == ONLY_KEYS or not row.tombstone)]
+    losses = find_native_losses(log, hazard, lacking, look_up(log, [row.key for row in lacking]))
+    hazard.examples = losses.examples
+    return losses.count > 0
 
 
 def _summarize(partition: int, share: Sequence[Record], now: int) -> PartitionBatch:

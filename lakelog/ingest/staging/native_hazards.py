@@ -18,7 +18,7 @@ from lakelog.model.input_settings import EMPTY_ORDER, FUTURE_ORDER, PADDED_KEY, 
 if TYPE_CHECKING:
     from lakelog.model.topic_log import TopicLog
 
-# Returns the ``key``, ``version`` and ``tombstone`` of the latest record of at least the given keys.
+# Returns the ``key``, ``version``, ``tombstone`` and ``value`` of the latest record of at least the given keys.
 LookUp = Callable[["TopicLog", Sequence[Any]], Iterable[Mapping[str, Any]]]
 EMPTY = (None, "")
 

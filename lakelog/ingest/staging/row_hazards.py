@@ -11,7 +11,7 @@ from typing import TYPE_CHECKING
 
 from lakelog.ingest.columns import fold_name
 from lakelog.ingest.request import PADDED_NUMBERS, Request
-from lakelog.ingest.staging import row_checks, screening
+from lakelog.ingest.staging import row_checks
 from lakelog.ingest.staging.invalid_records import format_location, list_problems
 from lakelog.ingest.staging.row_checks import DAY_MS, PADDING, Field
 from lakelog.ingest.values import leading_zeros
@@ -27,7 +27,6 @@ if TYPE_CHECKING:
     from pyspark.sql import Column, DataFrame, Row
 
     from lakelog.ingest.staging.numbering import Group
-    from lakelog.model.row_rules import RowRules
     from lakelog.model.topic_log import TopicLog
 
 # The prefix of a hazard's column. It holds a suspect's column name, a tab and its text, and NULL in other rows.
@@ -49,6 +48,12 @@ def build_suspects(log: TopicLog, request: Request, now: int) -> dict[str, Colum
         )
         for kind, fields in checks.items()
     }
+
+
+def is_from_future(log: TopicLog, now: int) -> Column:
+    """Test whether a record has the hazard `FUTURE_ORDER`."""
+    fields = row_checks.plan_checks(log).get(FUTURE_ORDER)
+    return _find_text(log, FUTURE_ORDER, fields[0], now).isNotNull() if fields else F.lit(False)
 
 
 def list_suspects(rows: DataFrame) -> list[str]:
@@ -86,21 +91,19 @@ def _has_value(cell: Column, field: Field) -> Column:
 def confirm_suspects(
     log: TopicLog,
     request: Request,
-    rows: DataFrame,
+    accepted: DataFrame,
     groups: Sequence[Row],
     positions: Mapping[Group, tuple[int, int, int]],
-    rules: RowRules | None,
 ) -> dict[Hazard, int]:
-    """Return the hazards among the staged rows that ``rules`` accept, each with its number of rows."""
+    """Return the hazards among the staged rows that are to be written, each with its number of rows."""
     hazards: dict[Hazard, int] = {}
     if request.read_known_keys is None:
         return hazards
     checks = row_checks.plan_checks(log)
-    for column in list_suspects(rows):
+    for column in list_suspects(accepted):
         if not any(group[column] for group in groups):
             continue
         kind = column.removeprefix(SUSPECT)
-        accepted = rows.filter(F.col("problem").isNull() if rules is None else screening.is_accepted(rules))
         found = accepted.filter(F.col(column).isNotNull())
         if kind == EMPTY_ORDER:
             found = _keep_lost_updates(log, found, accepted, request.read_known_keys(found), checks[kind][0])

@@ -236,14 +236,12 @@ def stage_request(
     if rules is None:
         _require_valid(rows, groups, positions, request, listed)
         batch = _build_batch(rows, groups)
-        of_rows = confirm_suspects(log, request, rows, groups, positions, None)
-        of_rows |= check_order(log, request, rows, groups, None)
-        return replace(batch, warnings={**batch.warnings, **check_hazards(log, request, groups, of_rows)})
+        notices = _check_rows(log, request, rows, groups, positions, None)
+        return replace(batch, warnings={**batch.warnings, **notices})
     all_or_nothing = not rules.quarantine or bool(conditional and checked)
     _require_valid(rows, groups, positions, request, listed, of_files=not all_or_nothing)
     results = screening.summarize_rules(rules, rows, groups, positions)
-    of_rows = confirm_suspects(log, request, rows, groups, positions, rules)
-    of_rows |= check_order(log, request, rows, groups, rules)
+    notices = _check_rows(log, request, rows, groups, positions, rules)
     if deferred is not None:
         rows = evaluate_rules(rows.drop(VIOLATIONS), log.types, deferred, now, unless="problem")
         batch = replace(_build_batch(rows.withColumn("problem", _build_rule_problem(deferred)), groups), assumed=True)
@@ -255,9 +253,22 @@ def stage_request(
         results = replace(results, problems=list_problems(failing, request, positions, listed))
     else:
         batch = _build_batch(screening.select_accepted(rows, rules), groups, screening.compute_renumbering(groups))
-    return replace(
-        batch, screening=results, warnings={**batch.warnings, **check_hazards(log, request, groups, of_rows)}
-    )
+    return replace(batch, screening=results, warnings={**batch.warnings, **notices})
+
+
+def _check_rows(
+    log: TopicLog,
+    request: Request,
+    rows: DataFrame,
+    groups: Sequence[Row],
+    positions: Mapping[Group, tuple[int, int, int]],
+    rules: RowRules | None,
+) -> dict[str, int]:
+    """Stop at the hazards of the rows that ``rules`` accept, and return the notices."""
+    accepted = rows.filter(F.col("problem").isNull() if rules is None else screening.is_accepted(rules))
+    of_rows = confirm_suspects(log, request, accepted, groups, positions)
+    of_rows |= check_order(log, request, accepted, groups)
+    return check_hazards(log, request, accepted, groups, of_rows)
 
 
 def build_negative_offsets_error(count: int) -> InvalidRequest:

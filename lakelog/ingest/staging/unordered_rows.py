@@ -8,29 +8,26 @@ from typing import TYPE_CHECKING
 
 from lakelog.ingest.files.file_order import format_file_path
 from lakelog.ingest.request import Request
-from lakelog.ingest.staging import screening
+from lakelog.ingest.staging.examples import find_affected
 from lakelog.model.equality import build_comparable_sql
-from lakelog.model.hazards import Caution, Hazard, allow_hint, is_reported
+from lakelog.model.hazards import Affected, Hazard, allow_hint, is_reported
 from lakelog.model.hints import spell_option
 from lakelog.model.input_settings import UNORDERED_ROWS
-from lakelog.model.names import format_json_key
 from lakelog.model.spark_functions import F
 from lakelog.model.text import format_count
+from lakelog.storage import frames
 from lakelog.storage.statement import small_statement
 
 if TYPE_CHECKING:
     from pyspark.sql import DataFrame, Row
 
-    from lakelog.model.row_rules import RowRules
     from lakelog.model.topic_log import TopicLog
 
 
-def check_order(
-    log: TopicLog, request: Request, rows: DataFrame, groups: Sequence[Row], rules: RowRules | None
-) -> dict[Hazard, int]:
+def check_order(log: TopicLog, request: Request, accepted: DataFrame, groups: Sequence[Row]) -> dict[Hazard, int]:
     """Return the hazard, if any, of staged rows that have no order within their file, with its number of rows.
 
-    Cost: one Spark job that groups the keys.
+    Cost: one Spark job that groups the keys. If some rows tie, their keys are looked up.
     """
     if not request.is_unordered or (log.rule.versioned and not log.rule.columns):
         return {}
@@ -45,35 +42,49 @@ def check_order(
     value = build_comparable_sql("value", log.types.value)
     # A hash skips NULL fields, and JSON rounds timestamps, so each covers for the other.
     digest = F.expr(f"if(tombstone, 0L, xxhash64({value}, to_json(named_struct('value', {value}))))")
-    accepted = rows.filter(F.col("problem").isNull() if rules is None else screening.is_accepted(rules))
     # Under an ordering column, only rows with the same value tie, and a delete in a later block wins that tie.
-    rank = [log.rule.version().alias("version"), F.col("block")] if log.rule.columns else []
-    keys = accepted.filter("key IS NOT NULL").withColumn("digest", digest).groupBy("src", "partition", "key", *rank)
-    ambiguous = keys.agg(F.expr("min(digest) < max(digest) AS differs"), F.expr("count(*) AS size")).filter("differs")
+    place = ["src", "block"] if log.rule.columns else ["src"]
+    rank = F.struct(log.rule.version().alias("version"), *place)
+    rows = accepted.filter("key IS NOT NULL").select("partition", "key", rank.alias("rank"), digest.alias("digest"))
+    ties = rows.groupBy("partition", "key", "rank").agg(
+        F.expr("min(digest) < max(digest) AS differs"), F.expr("count(*) AS size")
+    )
     with small_statement(rows.sparkSession, sizes.total()):
-        found = ambiguous.selectExpr(
-            "min(struct(src, to_json(struct(key)) AS key)) AS first", "count(*) AS keys", "sum(size) AS size"
-        ).collect()[0]
-    if not found["keys"]:
-        return {}
+        if not ties.filter("differs").count():
+            return {}
+        winning = frames.checkpoint_lazily(_select_winning(log, request, ties), ordered=False)
+        ((source, size),) = winning.selectExpr("min(rank.src)", "sum(size)").collect()
+        if not size:
+            return {}
+        affected = find_affected(winning.select("key"))
+    return {_describe(log, format_file_path(source), affected): size}
 
-    file = format_file_path(found["first"]["src"])
-    others = f" (like {format_count(found['keys'] - 1, 'other key')})" if found["keys"] > 1 else ""
-    allow = allow_hint(log, UNORDERED_ROWS)
+
+def _select_winning(log: TopicLog, request: Request, ties: DataFrame) -> DataFrame:
+    """Select the ties of different rows that neither a row of the batch nor a stored row outranks."""
+    highest = ties.withColumn("highest", F.expr("max(rank) OVER (PARTITION BY partition, key)"))
+    winning = highest.filter("differs AND rank = highest")
+    known = request.read_known_keys(winning) if log.rule.columns and request.read_known_keys else None
+    if known is None:
+        return winning
+    stored = known.selectExpr("key AS stored_key", "version AS stored_version")
+    is_newer = "stored_version IS NOT NULL AND (rank.version IS NULL OR stored_version > rank.version)"
+    return winning.join(stored, F.expr(f"key = stored_key AND {is_newer}"), "left_anti")
+
+
+def _describe(log: TopicLog, file: str, affected: Affected) -> Hazard:
+    keys = format_count(affected.count, "key")
     if log.rule.columns:
-        caution = Caution(
-            f"{file} has different rows with the same {', '.join(log.rule.columns)} for the key"
-            f" {format_json_key(found['first']['key'])}{others}. The rows of a table have no order, so any of them may"
-            f" win. Add an ordering column that breaks the tie. To turn this check off, run {allow}.",
-            kind=UNORDERED_ROWS,
-            file=file,
-        )
-        return {caution: found["size"]}
-    hazard = Hazard(
-        f"{file} has different rows for the key {format_json_key(found['first']['key'])}{others}. The rows of a table"
-        " or a transform have no order, and the topic has no ordering column, so any of them may win.",
-        fix=f"Set the topic up with {spell_option('order_by', 'COLUMN')}. To allow only this hazard, run {allow}.",
+        problem = f"{file} has different rows with the same {', '.join(log.rule.columns)} for {keys}."
+        order_by = ",".join([*log.rule.columns, "COLUMN"])
+        remedy = f"Set the topic up with a second ordering column, as in {spell_option('order_by', order_by)}."
+    else:
+        problem = f"{file} has different rows for {keys}, and the topic has no ordering column."
+        remedy = f"Set the topic up with {spell_option('order_by', 'COLUMN')}."
+    return Hazard(
+        f"{problem} The rows of a table or a transform have no order, so any of them may win.",
         kind=UNORDERED_ROWS,
+        fix=f"{remedy} To allow only this hazard, run {allow_hint(log, UNORDERED_ROWS)}.",
+        examples=affected.examples,
         file=file,
     )
-    return {hazard: found["size"]}

@@ -18,7 +18,7 @@ from lakelog.ingest.options import ValueFormats
 from lakelog.ingest.request import RecordSource
 from lakelog.ingest.transforms import calls, file_names, positions, removed_keys
 from lakelog.ingest.transforms.clock_columns import backdate
-from lakelog.ingest.transforms.delete_markers import ROWS_IN, describe_dropped_deletes, sum_with_markers
+from lakelog.ingest.transforms.delete_markers import ROWS_IN, DroppedDeletes, find_dropped_deletes, sum_with_markers
 from lakelog.ingest.transforms.failures import translate_evaluation_errors
 from lakelog.ingest.transforms.typed_rows import TypedRows, read_typed_rows
 from lakelog.model import limits
@@ -57,6 +57,7 @@ class TransformedInput(TabularInput):
         rows_in: The number of rows that the function was given.
         rows_out: The number of rows that it returned.
         is_current: They come from a table of current rows, whose removed rows bypass the function.
+        dropped_deletes: Set if it has returned fewer deletes than it was given.
     """
 
     call_again: Callable[[], DataFrame] = field(kw_only=True)
@@ -67,11 +68,13 @@ class TransformedInput(TabularInput):
     rows_in: int = field(default=0, kw_only=True)
     rows_out: int = field(default=0, kw_only=True)
     is_current: bool = field(default=False, kw_only=True)
+    dropped_deletes: DroppedDeletes | None = field(default=None, kw_only=True)
 
 
 class _Result(NamedTuple):
     rows: DataFrame
     counts: Mapping[str, int]
+    dropped_deletes: DroppedDeletes | None
 
 
 def open_records(
@@ -133,7 +136,6 @@ def open_records(
         formats=ValueFormats(),
         is_unordered=not origin.offsets,
         dropped_rows=max(sum(typed.sizes.values()) - result.counts["size"], 0),
-        hazards=(*origin.hazards, *describe_dropped_deletes(records.transform, result.counts)),
     )
     table = TransformedInput(
         request,
@@ -150,6 +152,7 @@ def open_records(
         rows_in=result.counts.get(ROWS_IN, application.rows_in),
         rows_out=result.counts["size"],
         is_current=records.keeps_keys,
+        dropped_deletes=result.dropped_deletes,
     )
     expanded = expand_structs(table, tuple(side for side in ("key", "value") if side not in flatten_types(types)))
     if records.on_result is not None:
@@ -232,12 +235,13 @@ class _Application:
                     is_uncounted = bool(self._sizes) and not self.rows_in
                     counts = sum_with_markers(self._rows, rows, delete_when, columns, counts_input=is_uncounted)
             frames.seal_checkpoint(rows)
+        dropped = find_dropped_deletes(self._rows, rows, delete_when, counts)
         if self._has_messages:
             if self._deliveries.max_rows is None or counts["unplaced"]:
                 # A sample is taken before the topic's key is chosen.
                 positions.require_intact(self._transform, self._key, counts)
-            return _Result(rows, counts)
-        return _Result(rows.withColumn(LINE, F.lit(0).cast("bigint")), counts)
+            return _Result(rows, counts, dropped)
+        return _Result(rows.withColumn(LINE, F.lit(0).cast("bigint")), counts, dropped)
 
     def _call(self) -> DataFrame:
         if not self._is_single:

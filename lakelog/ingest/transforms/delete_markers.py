@@ -3,21 +3,30 @@
 from __future__ import annotations
 
 import re
-from collections.abc import Mapping
+from collections.abc import Mapping, Sequence
+from dataclasses import dataclass
 from typing import TYPE_CHECKING
 
-from lakelog.model.hazards import Caution
-from lakelog.model.input_settings import ALLOWED_HAZARDS, DROPPED_DELETES
+from lakelog.ingest.inputs.tabular import INTERNAL, SRC
+from lakelog.model.input_settings import DROPPED_DELETES
 from lakelog.model.mapping import find_references
 from lakelog.model.spark_functions import F
-from lakelog.model.text import format_count
-from lakelog.model.transform import Transform
 from lakelog.storage import frames
 
 if TYPE_CHECKING:
     from pyspark.sql import Column, DataFrame
 
 ROWS_IN = "rows_in"
+IS_DELETE = f"{INTERNAL}is_delete"
+PLACE = f"{INTERNAL}place"
+
+
+@dataclass(frozen=True)
+class DroppedDeletes:
+    """How many deletes fewer a function has returned. ``given`` is its input, with `IS_DELETE` and a row's `PLACE`."""
+
+    count: int
+    given: DataFrame
 
 
 def may_have_markers(given: DataFrame, delete_when: str | None) -> bool:
@@ -33,16 +42,24 @@ def sum_with_markers(
     With ``counts_input``, that job also counts the `ROWS_IN`.
     """
     counted = {ROWS_IN: F.lit(1)} if counts_input else {}
-    conditions = [text for text in ("_tombstone", delete_when) if text and _applies_to_both(text, given, result)]
-    if conditions:
+    if conditions := _list_conditions(given, result, delete_when):
         try:
-            marker = F.coalesce(*(F.when(F.expr(text).cast("boolean"), 1) for text in conditions))
+            marker = _build_marker(conditions)
             return _sum_both(given, {**counted, DROPPED_DELETES: marker}, result, {**columns, DROPPED_DELETES: -marker})
         except Exception as error:
             # The condition is written for the result, and may fail on the input. A fault of the function recurs below.
             if not re.search("SQLSTATE: (22|42|P0001)", str(error)):
                 raise
     return _sum_both(given, counted, result, columns) if counted else frames.sum_columns(result, **columns)
+
+
+def _list_conditions(given: DataFrame, result: DataFrame, delete_when: str | None) -> list[str]:
+    return [text for text in ("_tombstone", delete_when) if text and _applies_to_both(text, given, result)]
+
+
+def _build_marker(conditions: Sequence[str]) -> Column:
+    """Build a column that is 1 for a delete, and otherwise NULL."""
+    return F.coalesce(*(F.when(F.expr(text).cast("boolean"), 1) for text in conditions))
 
 
 def _sum_both(
@@ -63,14 +80,13 @@ def _applies_to_both(condition: str, given: DataFrame, result: DataFrame) -> boo
     return bool(after) and after <= before
 
 
-def describe_dropped_deletes(transform: Transform, counts: Mapping[str, int]) -> list[Caution]:
-    """Return the hazard for the result of `sum_with_markers`, if the function has dropped any delete."""
+def find_dropped_deletes(
+    given: DataFrame, result: DataFrame, delete_when: str | None, counts: Mapping[str, int]
+) -> DroppedDeletes | None:
+    """Return what a check of the keys needs, if `sum_with_markers` has found fewer deletes in the result."""
     count = counts.get(DROPPED_DELETES, 0)
     if count <= 0:
-        return []
-    text = (
-        f"The transform {transform} dropped {format_count(count, 'delete')}, so deleted keys may stay live. A delete"
-        " often has only its key: keep it with a left join, and send it again. If the function drops deletes on"
-        f" purpose, add {DROPPED_DELETES} to {ALLOWED_HAZARDS}."
-    )
-    return [Caution(text, kind=DROPPED_DELETES)]
+        return None
+    is_delete = _build_marker(_list_conditions(given, result, delete_when)).isNotNull()
+    place = F.struct(SRC, F.monotonically_increasing_id())
+    return DroppedDeletes(count, given.withColumns({IS_DELETE: is_delete, PLACE: place}))

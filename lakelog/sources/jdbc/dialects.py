@@ -96,6 +96,7 @@ class Dialect:
         HEX: The template for bytes as hexadecimal text. It is blank if the database computes no digests.
         DIVIDE: The operator that divides integers.
         AVOID_SORTS: A statement that keeps the server from sorting a whole table to form a few groups.
+        LISTS_DENIED_COLUMNS: The catalog also lists the columns that the user may not read.
     """
 
     DRIVER: ClassVar[str | None] = None
@@ -107,6 +108,7 @@ class Dialect:
     HEX: ClassVar[str] = ""
     DIVIDE: ClassVar[str] = "/"
     AVOID_SORTS: ClassVar[str] = ""
+    LISTS_DENIED_COLUMNS: ClassVar[bool] = False
 
     def quote(self, name: str) -> str:
         """Quote an identifier."""
@@ -150,6 +152,7 @@ class Dialect:
 class PostgreSQL(Dialect):
     """PostgreSQL 12 or newer. Any type can be read, because each has a text form."""
 
+    LISTS_DENIED_COLUMNS = True
     DRIVER = "org.postgresql.Driver"
     PACKAGE = "org.postgresql:postgresql:42.7.15"
     OPTIONS: ClassVar[Mapping[str, str]] = {

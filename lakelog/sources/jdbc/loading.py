@@ -17,6 +17,7 @@ from lakelog.ingest.columns import fold_name, list_names
 from lakelog.ingest.inputs.tabular import CORRUPT, flatten_type, flatten_types
 from lakelog.latest.erasure.erased_keys import describe_erased, select_is_erased
 from lakelog.metadata.tail import read_log_end
+from lakelog.model.acceptance import Binding
 from lakelog.model.hazards import Hazard, apply_policy
 from lakelog.model.hints import compare_hint, configure_hint, copy_hint
 from lakelog.model.input_settings import DROPPED_COLUMN
@@ -126,7 +127,7 @@ def plan_read(
     now = topic.clock()
     end = read_log_end(topic.log)
     known = last if last is not None and last.has_columns_of(reader) and last.topic in (None, topic.uuid) else None
-    warnings = {} if known else _warn_of_dropped_columns(topic, reader)
+    warnings = {} if known else _check_dropped_columns(topic, reader)
     key = list_names("key", topic.types.key)
     _require_key_columns(topic, reader, key)
     reader.require_unique_keys(topic.name, key)
@@ -324,19 +325,30 @@ def _advise(topic: Topic, reader: JdbcTableReader, plan: ReadPlan, last: ReadSta
     return ""
 
 
-def _warn_of_dropped_columns(topic: Topic, reader: JdbcTableReader) -> dict[str, int]:
+def _check_dropped_columns(topic: Topic, reader: JdbcTableReader) -> dict[str, int]:
     dropped = following.list_dropped_columns(topic, reader)
     excluded = [name for name in dropped if fold_name(name) in map(fold_name, reader.source.exclude_columns)]
     gone = [name for name in dropped if name not in (*excluded, UNUSED_FIELD)]
-    hazard = Hazard(
-        f"{reader.table.table} has no column {', '.join(gone)}, so NULL replaces the topic's values.",
-        kind=DROPPED_COLUMN,
-    )
-    notice = (
-        f"NULL replaces the values of the excluded column {', '.join(excluded)}. The log and older table versions keep"
-        " them until compaction and VACUUM remove them."
-    )
-    return apply_policy(topic, {hazard: 0} if gone else {}) | ({notice: 0} if excluded else {})
+    problem = f"{reader.table.table} has no column {', '.join(gone)}, so NULL replaces the topic's values."
+    notices = {}
+    if gone and reader.source.connection.dialect.LISTS_DENIED_COLUMNS:
+        notices[problem] = 0
+    elif gone:
+        hazard = Hazard(
+            f"{problem} A column that the user may no longer read looks the same.",
+            kind=DROPPED_COLUMN,
+            fix="If the column still exists, grant SELECT on it.",
+            columns=gone,
+            binding=Binding(reader.source.identity, covers_findings=True),
+        )
+        notices |= apply_policy(topic, {hazard: 0})
+    if excluded:
+        notice = (
+            f"NULL replaces the values of the excluded column {', '.join(excluded)}. The log and older table versions"
+            " keep them until compaction and VACUUM remove them."
+        )
+        notices[notice] = 0
+    return notices
 
 
 def _count_missed(topic: Topic, reader: JdbcTableReader, difference: Difference, start: int) -> dict[str, int]:

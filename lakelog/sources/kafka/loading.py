@@ -10,6 +10,7 @@ state for a mirror, otherwise in the first ledger entry. Messages that Kafka del
 
 from __future__ import annotations
 
+import functools
 import uuid
 from collections.abc import Mapping
 from dataclasses import dataclass, replace
@@ -27,6 +28,8 @@ from lakelog.log.source_positions import KafkaOffsets
 from lakelog.log.state import change_state, require_writable
 from lakelog.metadata.skipped_input import read_skipped
 from lakelog.metadata.tail import LogEnd, read_log_end
+from lakelog.model.acceptance import bind_input, bind_offsets, find_accepted_offsets
+from lakelog.model.config import LONG_MAX
 from lakelog.model.mirroring import MirroredRanges, require_mirror_source
 from lakelog.model.records import build_lookup, build_schema
 from lakelog.model.results import Appended, Taken, TakenBatch
@@ -216,7 +219,9 @@ def ingest(topic: Topic, source: KafkaSettings, *, on_progress: ProgressCallback
             notice = {f"Deleted the keys that {source} no longer has.": resynced.deletes.records}
             done.append(replace(build_batch(["missing keys"], resynced.deletes), warnings=notice))
         while (step := _plan_step(topic, source, position, at)) is not None:
-            result = _append_step(topic, source, position, known, step)
+            ends = {str(index): end for index, end in step.ends.items()}
+            with bind_input(functools.partial(bind_offsets, _name_position(source, at), ends)):
+                result = _append_step(topic, source, position, known, step)
             if result is None:
                 # Another process consumed part of the range, or the log was restored.
                 conflicts += 1
@@ -241,11 +246,19 @@ def ingest(topic: Topic, source: KafkaSettings, *, on_progress: ProgressCallback
         raise
 
 
+def _name_position(source: KafkaSettings, at: offsets.Offsets) -> str:
+    return f"{source.identity} {sorted(at.items())}"
+
+
 def _plan_step(topic: Topic, source: KafkaSettings, position: KafkaPosition, at: offsets.Offsets) -> OffsetBatch | None:
     """Plan the next append. It leaves no older message behind in another partition, unless timestamps order the topic.
 
     Other versions are not enough, because a tombstone has none.
     """
+    if accepted := find_accepted_offsets(topic.accepted, _name_position(source, at)):
+        # The user has seen only the hazards of these messages.
+        recorded = {int(index): end for index, end in accepted.items()}
+        return offsets.plan_next_step(replace(source, max_offsets=LONG_MAX), at, recorded)
     step = offsets.plan_next_step(source, at, position.ends)
     if step is None or source.mirror or topic.log.rule.strategy == "timestamp":
         return step

@@ -15,10 +15,12 @@ from lakelog.ingest.inputs.mapping import parse_known_columns, translate_mapping
 from lakelog.ingest.inputs.opening import FileOptions
 from lakelog.ingest.messages.kafka import KafkaRecords
 from lakelog.ingest.request import Request
+from lakelog.ingest.staging.examples import find_affected
 from lakelog.ingest.transforms.applying import open_records
 from lakelog.latest.fresh import read_fresh_rows, read_topic_state
 from lakelog.log.loads import Appends
 from lakelog.log.unloaded_keys import find_unreadable_keys
+from lakelog.model.acceptance import Binding
 from lakelog.model.hazards import Hazard, apply_policy
 from lakelog.model.hints import command_hint, locate_source_option
 from lakelog.model.input_settings import MISSING_KEYS
@@ -28,7 +30,7 @@ from lakelog.model.results import Appended
 from lakelog.model.spark_functions import F
 from lakelog.model.text import format_count
 from lakelog.sources.kafka import reader as kafka_reader
-from lakelog.sources.kafka.compaction import Cleanup
+from lakelog.sources.kafka.compaction import UNKNOWN_CLEANUP, Cleanup
 from lakelog.sources.protocol import Source
 from lakelog.storage import frames, tables
 from lakelog.storage.joins import hint_shuffle
@@ -89,7 +91,8 @@ def resync(
     if source.resync or (deletes and is_certain):
         # A warning would not do, because later runs do not look for these keys again.
         if invalid is not None and (doubt := find_unreadable_keys(topic, invalid, count)):
-            raise InvalidRequest(str(doubt), effect=NOTHING_WRITTEN, fix=doubt.fix, hazards=[str(doubt)])
+            doubt.always_stops = True
+            apply_policy(topic, {doubt: 0})
         return Resynced(deletes=_delete_rows(topic, missing))
     problem = (
         f"{source} no longer has {format_count(count, 'key')} that the topic has. Kafka may have removed their"
@@ -109,7 +112,16 @@ def resync(
             source=str(source),
             count=count,
         )
-    hazard = Hazard(f"{problem} Retention or another writer can be the cause too. {remedy}", kind=MISSING_KEYS)
+    problem += " Retention or another writer can be the cause too."
+    if cleanup is not None and cleanup is not UNKNOWN_CLEANUP and "delete" in cleanup.policy:
+        return Resynced(warnings={f"{problem} {remedy}": 0})
+    hazard = Hazard(
+        problem,
+        kind=MISSING_KEYS,
+        fix=remedy,
+        examples=find_affected(missing.select("key")).examples,
+        binding=Binding(source.identity, covers_findings=True),
+    )
     return Resynced(warnings=apply_policy(topic, {hazard: 0}))
 
 

@@ -12,9 +12,11 @@ from lakelog.ingest.inputs.flattening import has_flat_columns
 from lakelog.ingest.inputs.mapping import parse_known_columns, translate_mapping_errors
 from lakelog.ingest.inputs.opening import FileOptions, open_input
 from lakelog.ingest.inputs.tabular import EXTRA
+from lakelog.ingest.staging.examples import find_affected
 from lakelog.latest.erasure import erased_keys
 from lakelog.latest.lookup import KeySet, collect_keys
 from lakelog.model.equality import build_comparable_sql
+from lakelog.model.hazards import Affected
 from lakelog.model.mapping import RowMapping
 from lakelog.model.records import Types, build_not_null_sql
 from lakelog.model.spark_functions import F
@@ -47,7 +49,7 @@ class RemovedKeys:
     Attributes:
         table: The whole table after the change.
         mapping: The source's mapping. It is used to find keys; the append applies it to the tombstones.
-        version: Selects a record's ordering value. Only `count_lowered` needs it.
+        version: Selects a record's ordering value. Only `find_lowered` needs it.
 
     Cost: one grouping of the removed and added keys. Dropped keys are looked up in the table once, within their ranges.
     """
@@ -74,13 +76,13 @@ class RemovedKeys:
         pairs = _pair_with_keys(removed, self.types, self.mapping)
         return pairs.join(self._dropped.hint_join(gone), KEY, "left_semi").select(f"{ROW}.*")
 
-    def count_outdated(self, context: TopicContext) -> int:
-        """Count the keys whose row in the topic is a removed row, and for which the table still has other rows.
+    def find_outdated(self, context: TopicContext) -> Affected:
+        """Find the keys whose row in the topic is a removed row, and for which the table still has other rows.
 
         Cost: only if a dropped key has rows left, a lookup of its values in the table and in the topic.
         """
         if not self._counts["dropped"] or not self._surviving.count:
-            return 0
+            return Affected()
         log = context.log
 
         def select_content(records: DataFrame) -> DataFrame:
@@ -93,20 +95,20 @@ class RemovedKeys:
             removed = select_content(self._look_up(self.changes.removed, keys))
             others = select_content(self._look_up(self.table, keys))
             current = select_content(_open_current(context).look_up(keys))
-            return current.intersect(removed).subtract(others).count()
+            return find_affected(current.intersect(removed).subtract(others).select("key"))
 
-    def count_lowered(self, context: TopicContext) -> int:
-        """Count the keys whose row in the topic is a removed row that outranks the added rows of the key.
+    def find_lowered(self, context: TopicContext) -> Affected:
+        """Find the keys whose row in the topic is a removed row that outranks the added rows of the key.
 
         Cost: only if an ordering value has fallen, a lookup in the topic.
         """
         if not self._counts["lowered"]:
-            return 0
+            return Affected()
         lowered = self._differences.filter("NOT is_dropped")
         # The topic lacks a removed row that has been reverted.
         current = _open_current(context).look_up(collect_keys(context.log, lowered))
         versions = current.select("key", context.log.rule.version().alias("removed"))
-        return versions.join(lowered, ["key", "removed"], "left_semi").count()
+        return find_affected(versions.join(lowered, ["key", "removed"], "left_semi").select("key"))
 
     @cached_property
     def _removed(self) -> DataFrame:

@@ -14,6 +14,7 @@ from typing import TYPE_CHECKING
 from lakelog.ingest.inputs.mapping import translate_mapping_errors
 from lakelog.log.loads import Appends
 from lakelog.metadata.commit_effects import read_effect
+from lakelog.model.hazards import Affected
 from lakelog.sources.table import changes, input_keys, versions
 from lakelog.sources.table.appends import extend_columns, find_schema_version
 from lakelog.sources.table.changes import RemovedKeys, select_new_rows
@@ -118,17 +119,17 @@ class VersionFacts(Facts):
             tombstones = self.find_tombstones(span)
             return 0 if tombstones is None else tombstones.count()
 
-    def count_outdated_keys(self, span: Span) -> int:
+    def find_outdated_keys(self, span: Span) -> Affected:
         if self._source.transform:
             # Only the function could tell which removed row the topic's row was made of.
-            return 0
-        return self._find_removed_keys(span).count_outdated(self._topic._context)
+            return Affected()
+        return self._find_removed_keys(span).find_outdated(self._topic._context)
 
-    def count_lowered_keys(self, span: Span) -> int:
+    def find_lowered_keys(self, span: Span) -> Affected:
         # Only a transform could tell the ordering values of the removed rows.
         if self._source.transform or not self._topic.rule.columns:
-            return 0
-        return self._find_removed_keys(span).count_lowered(self._topic._context)
+            return Affected()
+        return self._find_removed_keys(span).find_lowered(self._topic._context)
 
     def read_table(self, version: int) -> DataFrame:
         """Return all rows of a version, with the columns that were added since."""

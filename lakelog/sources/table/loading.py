@@ -7,6 +7,8 @@ from dataclasses import replace
 from typing import TYPE_CHECKING
 
 from lakelog.errors import LakelogError
+from lakelog.model.acceptance import bind_input
+from lakelog.model.hazards import apply_policy
 from lakelog.model.mapping import RowMapping
 from lakelog.model.results import Appended, Taken, TakenBatch
 from lakelog.sources.append import try_append, try_record
@@ -121,6 +123,8 @@ class _Loader:
         plan = records.plan
         warned = self._warned | {plan.warns_of} if plan.warns_of else self._warned
         token = build_token(source, self._position, self.consumed, plan.versions, warned=warned)
+        with bind_input(lambda: token.binding):
+            notices = apply_policy(self._topic, dict.fromkeys(plan.hazards, 0))
         if records.rows is None:
             result = try_record(self._topic, replace(token, parts=()), self._position.epoch)
         elif records.is_final:
@@ -136,10 +140,11 @@ class _Loader:
                 self._position.epoch,
                 **source.mapping.arguments(),
             )
-        if result is not None:
-            self.consumed = plan.versions[-1]
-            self._warned = warned
-        return result
+        if result is None:
+            return None
+        self.consumed = plan.versions[-1]
+        self._warned = warned
+        return replace(result, warnings={**result.warnings, **notices})
 
     def _may_leave_changes(self, restore: Restore) -> bool:
         facts = VersionFacts(self._topic, self._source, self._position, restore.version)

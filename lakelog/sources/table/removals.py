@@ -17,7 +17,9 @@ from collections.abc import Callable, Mapping, Sequence
 from typing import TYPE_CHECKING, NamedTuple
 
 from lakelog.errors import LakelogError, Refused, join_sentences
+from lakelog.model.hazards import Affected, Hazard
 from lakelog.model.hints import locate_source_option, spell_command, spell_option, spell_source_option
+from lakelog.model.input_settings import LOWERED_ORDER, REMOVED_WINNER
 from lakelog.model.text import choose_hint, choose_source_hint, format_count
 from lakelog.model.topic_properties import ADOPTED_TABLE
 from lakelog.sources.table.commits import Commit, Kind, read_commits
@@ -131,21 +133,27 @@ def describe_kept_keys(properties: Mapping[str, str], source: TableSettings, ver
     )
 
 
-def describe_outdated_keys(source: TableSettings, version: int, count: int) -> str:
-    """Return the warning for a version that removed the winning rows of keys, and left their other rows."""
-    return (
-        f"Version {version} of {source} removed the current row of {format_count(count, 'key')}, but not all rows. The"
-        " topic keeps the removed values. To return to the remaining rows, revert the versions that added the removed"
-        f" ones, or repeat init with {spell_option('replace')}."
+def describe_outdated_keys(source: TableSettings, version: int, keys: Affected) -> Hazard:
+    """Return the hazard of a version that removed the winning rows of keys, and left their other rows."""
+    return Hazard(
+        f"Version {version} of {source} removed the current row of {format_count(keys.count, 'key')}, but not all rows,"
+        " so the topic would keep the removed values.",
+        kind=REMOVED_WINNER,
+        fix="To return to the remaining rows, revert the versions that added the removed ones, or repeat init with"
+        f" {spell_option('replace')}.",
+        examples=keys.examples,
     )
 
 
-def describe_lowered_keys(source: TableSettings, version: int, count: int) -> str:
-    """Return the warning for a version that replaced rows by ones with lower ordering values."""
-    return (
-        f"Version {version} of {source} lowered the ordering value of {format_count(count, 'key')}, so the topic keeps"
-        " the earlier values. To follow the table, revert the versions that added the higher ones, or repeat init with"
-        f" {spell_option('replace')}. If such rewrites are usual, add {spell_option('order_by', 'none')} to that init."
+def describe_lowered_keys(source: TableSettings, version: int, keys: Affected) -> Hazard:
+    """Return the hazard of a version that replaced rows by ones with lower ordering values."""
+    return Hazard(
+        f"Version {version} of {source} lowered the ordering value of {format_count(keys.count, 'key')}, so the topic"
+        " would keep the earlier values.",
+        kind=LOWERED_ORDER,
+        fix="To follow the table, revert the versions that added the higher ones, or repeat init with"
+        f" {spell_option('replace')}. If such rewrites are usual, add {spell_option('order_by', 'none')} to that init.",
+        examples=keys.examples,
     )
 
 

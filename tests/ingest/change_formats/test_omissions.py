@@ -4,7 +4,7 @@ import json
 
 import pytest
 
-from lakelog.checks.cdc import REPEATED_INSERTS
+from lakelog import InvalidRequest
 from lakelog.model.changes import POSITION_ORDERING
 from tests.ingest.change_formats.test_messages import build_maxwell, build_ogg, decode
 
@@ -57,7 +57,8 @@ def test_insert_of_a_live_key_reveals_a_truncate(append):
     first = [maxwell(key, "old", 1, 100 * key, 0, "insert") for key in (1, 2, 3)]
     reinsert = [maxwell(3, "old", 1, 400, 1, "delete"), maxwell(3, "new", 1, 500, 2, "insert")]
     assert append("maxwell", *first, *reinsert) == {}
-    assert append("maxwell", *first, maxwell(1, "new", 1, 900, 9, "insert")) == {REPEATED_INSERTS: 1}
+    with pytest.raises(InvalidRequest, match="insert 1 key that the topic already has.*For example: id=1"):
+        append("maxwell", *first, maxwell(1, "new", 1, 900, 9, "insert"))
 
 
 @pytest.mark.long

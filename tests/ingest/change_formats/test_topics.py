@@ -8,7 +8,7 @@ from pathlib import Path
 
 import pytest
 
-from lakelog.checks.key_updates import UNKNOWN_KEYS
+from lakelog.checks.key_updates import REMEDY, UNKNOWN_KEYS
 from lakelog.model.changes import POSITION_ORDERING
 from tests.ingest.change_formats import maxwell_server
 
@@ -161,4 +161,4 @@ def test_dms_update_of_an_unknown_key_warns_unless_it_has_a_before_image(lake, t
     file = tmp_path / "changes.ndjson"
     file.write_text("\n".join(map(json.dumps, messages)))
     topic = lake.create_topic("vans", key="id BIGINT", value="name STRING")
-    assert topic.append(str(file), decode="dms").warnings == {UNKNOWN_KEYS: 1}
+    assert topic.append(str(file), decode="dms").warnings == {f"{UNKNOWN_KEYS} {REMEDY}": 1}

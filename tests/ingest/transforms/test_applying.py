@@ -178,4 +178,4 @@ def test_dropped_deletes_are_counted_if_the_condition_fits_the_input(spark, tmp_
     options = FileOptions(mapping=RowMapping(delete_when=condition))
     types = Types(build_schema(id="long"), build_schema(qty="long"))
     result = open_records(spark, Deliveries([tmp_path / "a.csv"], transform, describe), options, types)
-    assert (result.rows.count(), len(result.origin.hazards)) == (1, hazards)
+    assert (result.rows.count(), int(result.dropped_deletes is not None)) == (1, hazards)

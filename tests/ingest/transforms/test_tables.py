@@ -109,15 +109,14 @@ def test_notebook_function_over_spark_connect_in_a_catalog(spark):
             orders.run()
 
 
-def test_a_join_that_drops_a_delete_warns_and_the_advice_works(spark, lake, bronze, tmp_path):
+def test_a_join_that_drops_a_delete_stops_and_the_advice_works(spark, lake, bronze, tmp_path):
     how = "inner"
     orders = Orders(lake, tmp_path / "bronze", lambda df: join_towns(df, how), order_by="rev", delete_when="op = 'D'")
     insert(spark, bronze, "(1, NULL, NULL, 2, 'D'), (3, 3, 10, 2, 'D')")
-    orders.run()
-    assert "dropped 1 delete," in orders.warnings
+    with pytest.raises(InvalidRequest, match="dropped the delete of 1 key that would stay live. For example: id=1"):
+        orders.run()
 
     how = "left"
-    insert(spark, bronze, "(1, NULL, NULL, 2, 'D')")
     orders.run()
     assert not orders.warnings
     assert orders.read("id") == [(2,)]

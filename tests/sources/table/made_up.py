@@ -8,6 +8,7 @@ from collections.abc import Collection
 from dataclasses import dataclass, field, replace
 
 from lakelog.errors import NotFound
+from lakelog.model.hazards import Affected
 from lakelog.sources.table import TablePosition, TableSource, guesses
 from lakelog.sources.table.commits import Commit, Kind
 from lakelog.sources.table.planning.plan import Feed, LoadedVersion, Method, Rows
@@ -206,11 +207,12 @@ class _Facts:
     def count_deleted_keys(self, span):
         return len(self.list_deleted(span))
 
-    def count_lowered_keys(self, span):
+    def find_lowered_keys(self, span):
         """The topic has no ordering column."""
-        return 0
+        return Affected()
 
-    def count_outdated_keys(self, span):
+    def find_outdated_keys(self, span):
         removed, added = self._read_changes(span)
         remaining = dict(self._read_state(span.after)).keys() - dict(added).keys()
-        return sum(row in removed and row[0] in remaining for row in dict(self._read_state(span.before)).items())
+        before = dict(self._read_state(span.before)).items()
+        return Affected(sum(row in removed and row[0] in remaining for row in before))

@@ -5,7 +5,7 @@ import contextlib
 import pytest
 from deltalake import DeltaTable
 
-from lakelog import Lake, Refused
+from lakelog import InvalidRequest, Lake, Refused
 from lakelog.model.names import TableRef
 from lakelog.sources.append import append_from
 from lakelog.sources.table import TableSource, appends, find_position
@@ -95,8 +95,9 @@ def test_removal_without_extended_metadata_deletes_its_keys(lake, tmp_path):
     table.delete("day = 2", info=TRINO_CHANGE)
     topic = create_topic(lake)
     source = TableSource(str(table.path), starting_version=0, removed_rows="delete")
-    (taken,) = append_from(topic, [source])
-    assert "removed the current row of 1 key" in " ".join(taken.batches[-1].warnings)
+    with pytest.raises(InvalidRequest, match="removed the current row of 1 key.*For example: id=2") as stopped:
+        append_from(topic, [source])
+    topic.resume(accept=stopped.value.details["accept"])
     assert load(topic, source) == {1: 10, 2: 21}
 
 

@@ -105,8 +105,8 @@ def test_a_commit_that_changes_no_row_is_not_pending(source):
         ("append", "delete", False, ""),
         ("removal", "ignore", False, ""),
         ("update", "ignore", True, "read_feed"),
-        ("update", "delete", True, "read_feed has_dropped_keys count_lowered_keys"),
-        ("removal", "delete", True, "read_feed has_dropped_keys has_repeated_keys count_outdated_keys"),
+        ("update", "delete", True, "read_feed has_dropped_keys find_lowered_keys"),
+        ("removal", "delete", True, "read_feed has_dropped_keys has_repeated_keys find_outdated_keys"),
         ("overwrite", "ignore", False, "list_loaded read_feed is_harmless"),
         ("unnamed append", "ignore", True, "read_feed removes_rows"),
         ("unnamed removal", "ignore", False, "read_feed is_harmless compare_rows"),
@@ -138,10 +138,10 @@ def test_a_reload_for_a_trial_ends_wherever_the_old_job_may_have_stopped(version
     assert table.load("delete", version=version, reload_without_feed=True, is_trial=True).plan.versions == [last]
 
 
-def test_a_key_with_an_older_row_stays_and_warns():
+def test_a_key_with_an_older_row_is_a_hazard():
     loaded = Table(A1, A2).delete(A2).load("delete")
     assert loaded.deleted == []
-    assert "removed the current row of 1 key" in loaded.plan.warnings[0]
+    assert "removed the current row of 1 key" in loaded.plan.hazards[0]
 
 
 @pytest.mark.parametrize(

@@ -31,6 +31,7 @@ from lakelog.log.append_conditions import LOG_MOVED, require_same_settings
 from lakelog.log.ledger import DUMP, SourceToken
 from lakelog.log.tokens import Token
 from lakelog.metadata.tail import LogEnd
+from lakelog.model.acceptance import never_stop
 from lakelog.model.config import INFERRED
 from lakelog.model.input_settings import ALIASES, parse_aliases
 from lakelog.model.mapping import RowMapping
@@ -89,7 +90,8 @@ def append_records(
             "an earlier attempt quarantined records", [path for path in deliveries if deliveries[path] in used]
         )
     options = replace(options, gate=gate or OpenGate(context.log, now))
-    return append_prepared(context, source, files, options, mapping, checks=checks, rewrite=rewrite)
+    with scope_hazards(context, source, options):
+        return append_prepared(context, source, files, options, mapping, checks=checks, rewrite=rewrite)
 
 
 def append_prepared(
@@ -105,7 +107,8 @@ def append_prepared(
     """Append one batch unless its token is already committed, and report the result.
 
     The caller has called `TopicContext.prepare_write` and chosen the gate. The configuration is not reloaded, so a
-    concurrent change to the validation settings causes a conflict.
+    concurrent change to the validation settings causes a conflict. A hazard stops the append only within
+    `scope_hazards`, because the other callers write rows that the lake or the user has already decided on.
     """
     result = append.find_committed(context.log, options, context.clock())
     if result is None:
@@ -113,7 +116,7 @@ def append_prepared(
         opener = build_opener(context, source, files, mapping)
         given = Input(mapping=mapping, paths=list_paths(source), rewrite=rewrite)
         # The commit is the last reader of the rows, and `bronze.append` looks for it before it raises any error.
-        with scope_hazards(context, source, options):
+        with never_stop():
             result = repeat_if_lost(
                 context.name,
                 lambda _: _Append(context, functools.cache(opener), given, options, checks, captured).run(),

@@ -10,6 +10,7 @@ from dataclasses import replace
 from lakelog.api.binding.context import TopicContext
 from lakelog.api.operations.appending.append import build_opener, create_append_gate, map_input
 from lakelog.api.operations.appending.checklist import CHECKS, CORRECTED_FILES, OLDER_RECORDS
+from lakelog.api.operations.appending.hazard_scope import scope_hazards
 from lakelog.checks.check import Input
 from lakelog.errors import NOTHING_WRITTEN, Refused
 from lakelog.ingest.files.file_order import BY_CHARACTER, sort_paths
@@ -77,7 +78,8 @@ def load_files(
             )
         return replace(loaded, warnings={**request.warnings, **loaded.warnings})
 
-    loaded = repeat_if_lost(context.name, load_remaining_chunks)
+    with scope_hazards(context, source, options):
+        loaded = repeat_if_lost(context.name, load_remaining_chunks)
     if gate is not None and gate.verdict is not None and loaded.version is not None:
         run = gate.record_verdict(loaded.version)
         loaded = replace(loaded, run=run, warnings=loaded.warnings | gate.verdict.warnings())

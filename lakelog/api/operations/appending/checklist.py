@@ -12,6 +12,7 @@ from typing import TYPE_CHECKING
 from lakelog.api.binding.context import TopicContext
 from lakelog.checks import adopted_keys, erased_native, redelivery, revivals, source_times
 from lakelog.checks.check import AppendCheck, Attempt, Checklist, Input
+from lakelog.checks.dropped_deletes import flag_dropped_deletes
 from lakelog.checks.erased_records import ErasureRule
 from lakelog.checks.key_updates import flag_unknown_keys
 from lakelog.checks.known_keys import CurrentRows
@@ -30,8 +31,10 @@ from lakelog.latest.soft_deletes import find_flag
 from lakelog.log.append import AppendOptions
 from lakelog.log.ledger import CORRECTION
 from lakelog.metadata.tail import LogEnd
+from lakelog.model import input_settings
 from lakelog.model.changes import UNAVAILABLE
 from lakelog.model.column_settings import CARRYING_SETTINGS, select_columns
+from lakelog.model.hazards import is_reported
 from lakelog.model.input_settings import HAZARD_POLICY, SKIP_OLDER
 from lakelog.model.topic_log import TopicLog
 from lakelog.model.topic_properties import HAS_BARRIERS
@@ -121,11 +124,11 @@ LATE_KEYS = AppendCheck(
     ),
     needs_spark=_explain_rejection,
 )
-# Warns of updates of keys that the topic lacks, which is how AWS DMS reports a changed primary key.
+# Reports updates of keys that the topic lacks, which is how AWS DMS sends a changed primary key.
 UNKNOWN_KEYS = AppendCheck(
     name="unknown_keys",
     applies=lambda attempt: attempt.parsed is not None and IS_UPDATE in attempt.parsed.rows.columns,
-    on_records=lambda attempt, request: flag_unknown_keys(attempt.log, request, attempt.end, attempt.input.mapping),
+    on_records=flag_unknown_keys,
 )
 
 
@@ -136,10 +139,25 @@ def _flag_skipped_rows(attempt: Attempt, request: Request) -> Request:
     return flag_skipped_rows(attempt.log, given.opened, given.mapping, request, attempt.end, attempt.now)
 
 
-# Warns if ``where`` skips the newest row of a live key.
+# Stops if ``where`` skips the newest row of a live key.
 SKIPPED_ROWS = AppendCheck(
     name="skipped_rows", applies=lambda attempt: bool(attempt.input.mapping.where), on_records=_flag_skipped_rows
 )
+
+
+def _has_dropped_deletes(attempt: Attempt) -> bool:
+    opened = attempt.input.opened
+    has_fewer = isinstance(opened, TransformedInput) and opened.dropped_deletes is not None
+    return has_fewer and is_reported(attempt.log.config, input_settings.DROPPED_DELETES)
+
+
+def _flag_dropped_deletes(attempt: Attempt, request: Request) -> Request:
+    assert isinstance(attempt.input.opened, TransformedInput)
+    return flag_dropped_deletes(attempt.log, attempt.input.opened, attempt.input.mapping, request)
+
+
+# Stops if a key stays live because a transform has dropped its delete.
+DROPPED_DELETES = AppendCheck(name="dropped_deletes", applies=_has_dropped_deletes, on_records=_flag_dropped_deletes)
 
 
 def _explain_carrying(attempt: Attempt) -> str | None:
@@ -283,7 +301,7 @@ SOFT_DELETES = AppendCheck(
 
 def _guards_deleted_keys(attempt: Attempt) -> bool:
     """A topic that rejects hazards also guards the keys that were deleted directly."""
-    return _may_be_redelivered(attempt) or attempt.log.config.text(HAZARD_POLICY).startswith("fail")
+    return _may_be_redelivered(attempt) or attempt.log.config.text(HAZARD_POLICY) == "fail"
 
 
 def _flag_revivals(attempt: Attempt, batch: Batch) -> dict[str, int]:
@@ -332,6 +350,7 @@ SPLIT_KEYS = AppendCheck(
 
 CHECKS = Checklist(
     (
+        DROPPED_DELETES,
         SOURCE_TIMES,
         ERASED_KEYS,
         TIED_DELETES,

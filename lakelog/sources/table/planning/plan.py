@@ -6,6 +6,7 @@ import enum
 from collections.abc import Mapping, Sequence
 from typing import NamedTuple, Protocol
 
+from lakelog.model.hazards import Affected, Hazard
 from lakelog.sources.table.commits import Commit, Kind
 
 
@@ -67,6 +68,7 @@ class Plan(NamedTuple):
     span: Span | None = None
     has_tombstones: bool = False
     drops_erased: bool = False
+    hazards: Sequence[Hazard] = ()
     warnings: Sequence[str] = ()
     warns_of: str | None = None
 
@@ -130,8 +132,8 @@ class Facts(Protocol):
     def count_deleted_keys(self, span: Span) -> int:
         """Count the tombstones of a span. That reads all of its files, so the append cannot miss one."""
 
-    def count_outdated_keys(self, span: Span) -> int:
-        """Count the keys whose row in the topic a span removed, and for which the table still has other rows."""
+    def find_outdated_keys(self, span: Span) -> Affected:
+        """Find the keys whose row in the topic a span removed, and for which the table still has other rows."""
 
-    def count_lowered_keys(self, span: Span) -> int:
-        """Count the keys whose row in the topic a span replaced by one with a lower ordering value, which loses."""
+    def find_lowered_keys(self, span: Span) -> Affected:
+        """Find the keys whose row in the topic a span replaced by one with a lower ordering value, which loses."""

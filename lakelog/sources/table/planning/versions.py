@@ -184,9 +184,9 @@ class VersionPlanner:
         plan = self._plan_current_rows(span)
         # A RESTORE has its own warning, and the feed of a removal has no added rows.
         may_lower = self.restore is None and (self._commit.kind is not Kind.REMOVAL or span.method is Method.RELOAD)
-        if may_lower and (count := self.facts.count_lowered_keys(span)):
-            lowered = removals.describe_lowered_keys(self.source, span.after, count)
-            return plan._replace(warnings=[*plan.warnings, lowered])
+        if may_lower and (lowered := self.facts.find_lowered_keys(span)).count:
+            hazard = removals.describe_lowered_keys(self.source, span.after, lowered)
+            return plan._replace(hazards=[*plan.hazards, hazard])
         return plan
 
     def _plan_events(self, span: Span) -> Plan:
@@ -222,9 +222,8 @@ class VersionPlanner:
         signs = self._list_objections(span.before)
         if (signs or self._due_warning) and self.facts.has_deleted_keys(span):
             plan = self._warn(plan, self._check_deletes(span.after, signs))
-        if count := self.facts.count_outdated_keys(span):
-            outdated = removals.describe_outdated_keys(self.source, span.after, count)
-            return plan._replace(warnings=[*plan.warnings, outdated])
+        if (outdated := self.facts.find_outdated_keys(span)).count:
+            return plan._replace(hazards=[removals.describe_outdated_keys(self.source, span.after, outdated)])
         return plan
 
     def _list_signs(self, version: int) -> list[str]:
