@@ -36,7 +36,7 @@ def start_at(first_ms):
         pytest.param(LOG, LAG, 950, 31 * DAY, "postponed", id="the end of the lag"),
         pytest.param(LOG, LAG, 950, 31 * DAY + 1, "max-compaction-lag", id="past the lag"),
         pytest.param(LOG, LAG, None, 10 * DAY, "dirty-ratio", id="an explicit clean"),
-        pytest.param(LOG, {}, 950, 10 * DAY, "dirty-ratio", id="no lag"),
+        pytest.param(LOG, {"max.compaction.lag.ms": str(2**63 - 1)}, 950, 10 * DAY, "dirty-ratio", id="no lag"),
         pytest.param(LOG, {**LAG, "min.cleanable.dirty.ratio": "0.5"}, 950, 10 * DAY, "dirty-ratio", id="own ratio"),
         pytest.param(start_at(None), LAG, 950, 10 * DAY, "dirty-ratio", id="no timestamp"),
         pytest.param(start_at(0), LAG, 950, 10 * DAY, "dirty-ratio", id="an ignored timestamp"),

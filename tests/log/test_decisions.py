@@ -126,7 +126,7 @@ def test_invalid_export_directory_is_rejected(tmp_path: Path) -> None:
     assert not manifest.is_occupied(str(tmp_path)), "so is one with an interrupted export"
     (tmp_path / "letter.txt").write_text("mine")
     assert manifest.is_occupied(str(tmp_path))
-    for text, error in (("{}", Damaged), ("[]", Damaged), ("not json", Damaged), ('{"format": 2}', InvalidConfig)):
+    for text, error in (("{}", Damaged), ("[]", Damaged), ("not json", Damaged), ('{"format": 99}', InvalidConfig)):
         (tmp_path / manifest.NAME).write_text(text)
         with pytest.raises(error):
             manifest.read(str(tmp_path))

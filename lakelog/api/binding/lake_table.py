@@ -87,6 +87,12 @@ class LakeTable:
             )
         return stored
 
+    def require_writable(self) -> None:
+        """Raise `InvalidConfig` if the root is a lake that needs an upgrade."""
+        stored = self.properties()
+        if stored is not None:
+            table_properties.require_writable(self.root, stored)
+
     def topics(self) -> dict[str, str]:
         """Return the UUID of each registered topic by name. Raise `NotFound` if the root is not a lake."""
         stored = self.require_lake()

@@ -13,6 +13,7 @@ from lakelog.metadata import positions
 from lakelog.model.arguments import validate_int
 from lakelog.model.json_values import EPOCH
 from lakelog.model.results import Committed, Position
+from lakelog.storage import table_properties
 
 
 def read_since(context: TopicContext, since: Position, max_records: int | None) -> Fetched:
@@ -35,6 +36,7 @@ def commit_position(context: TopicContext, group: str, position: Position) -> Co
     validate_position.require_valid(
         context.log, context.read_end(), position, partial(list_snapshot_positions, context)
     )
+    table_properties.require_writable(context.name, context.properties)
     normalized = Position(dict(sorted(position.offsets.items())), position.epoch, context.log.uuid)
     stored = positions.commit(context.log, group, normalized, now=context.clock())
     return Committed(context.name, stored.group, stored.position, stored.committed_ms, stored.expires_ms)

@@ -26,6 +26,7 @@ from lakelog.model.retry import Attempts
 from lakelog.model.snapshot_id import find_expired
 from lakelog.snapshots import take, time_travel
 from lakelog.snapshots.time_travel import Point
+from lakelog.storage import table_properties
 
 LOGGER = logging.getLogger("lakelog")
 
@@ -130,6 +131,8 @@ def _check_sole_coverage(context: TopicContext, entry: SnapshotEntry, end: LogEn
 def expire_snapshots(context: TopicContext, *, dry_run: bool) -> list[SnapshotDeleted]:
     """Delete expired snapshots."""
     context.refresh()
+    if not dry_run:
+        table_properties.require_writable(context.name, context.properties)
     entries = read_snapshot_entries(context.log)
     if not entries:
         return []

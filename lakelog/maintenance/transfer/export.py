@@ -133,6 +133,7 @@ def export(
             *counts,
             end.version,
             files,
+            format=table_properties.get_format(properties),
             erased=erased_entries,
         ),
     )

@@ -30,7 +30,7 @@ from lakelog.model.topic_properties import IMPORTED
 from lakelog.storage import table_properties, tables
 from lakelog.storage.file_reader import create_reader
 from lakelog.storage.lock import table_lock
-from lakelog.storage.table_properties import ORIGINAL, PREFIX
+from lakelog.storage.table_properties import FORMAT, ORIGINAL, PREFIX
 
 if TYPE_CHECKING:
     from pyspark.sql import DataFrame, SparkSession
@@ -76,6 +76,8 @@ def load(
         records = erased.exclude_erased(records, metadata.uuid, erasures)
         properties = {
             **create.build_identity(log.uuid, metadata.partitions, metadata.types),
+            # The caller upgrades the topic if the export has an earlier format.
+            FORMAT: str(metadata.format),
             ORIGINAL: metadata.uuid,
             **{PREFIX + setting: text for setting, text in metadata.settings.items()},
             IMPORTED: f"{version} {metadata.identity}",

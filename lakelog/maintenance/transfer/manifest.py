@@ -11,9 +11,9 @@ from typing import Any
 
 from lakelog.errors import Damaged, InvalidConfig, NotFound
 from lakelog.storage.filesystem import open_filesystem
+from lakelog.storage.table_properties import FORMAT_VERSION
 
 NAME = "manifest.json"
-FORMAT = 1
 SILVER = "silver"
 LOG = "log"
 CHUNK = 1 << 20
@@ -47,6 +47,7 @@ class Manifest:
         records: the number of log records after the snapshot.
         version: the bronze version.
         files: all data files.
+        format: the topic's storage format. Releases before format 3 always wrote 1.
         erased: the entries of the list of erased keys. See `erasure_list`.
     """
 
@@ -64,7 +65,7 @@ class Manifest:
     records: int
     version: int
     files: Sequence[File]
-    format: int = FORMAT
+    format: int = FORMAT_VERSION
     erased: Sequence[Mapping[str, Any]] = ()
 
     @property
@@ -90,7 +91,7 @@ class Manifest:
         """
         try:
             content = json.loads(text)
-            newer = content["format"] > FORMAT
+            newer = content["format"] > FORMAT_VERSION
             if not newer:
                 return cls(**{**content, "files": [File(**file) for file in content["files"]]})
         except (ValueError, KeyError, TypeError) as error:
@@ -100,8 +101,8 @@ class Manifest:
                 fix="Export the topic again.",
             ) from error
         raise InvalidConfig(
-            f"The export was written by a newer lakelog (format {content['format']}; this version supports {FORMAT})."
-            " Upgrade lakelog."
+            f"The export was written by a newer lakelog (format {content['format']}; this version supports"
+            f" {FORMAT_VERSION}). Upgrade lakelog."
         )
 
 

@@ -145,6 +145,11 @@ def list_changes(topic: OldTopic) -> list[Change]:
     return changes
 
 
+def list_texts(changes: Iterable[Change]) -> list[str]:
+    """List the changes that users notice."""
+    return [change.text for change in changes if change.text]
+
+
 def combine_properties(changes: Iterable[Change]) -> dict[str, str | None]:
     """Return all properties that some changes set or remove."""
     combined: dict[str, str | None] = {}

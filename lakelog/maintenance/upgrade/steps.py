@@ -32,10 +32,10 @@ def upgrade(log: TopicLog, changes: Sequence[Change], *, now: int) -> list[str]:
     ``changes`` apply only if the log has an earlier format.
     """
     done = []
-    if _write_state_rows(log, now=now):
+    if write_state_rows(log, now=now):
         done.append(f"{log.table}: a state row for each partition")
     if _read_format(log, log.table) < FORMAT_VERSION:
-        _convert_properties(log, changes)
+        convert_properties(log, changes)
         done.append(f"{log.table}: format {FORMAT_VERSION}")
     silver_format = _read_format(log, log.silver)
     if silver_format == 1:
@@ -49,7 +49,7 @@ def upgrade(log: TopicLog, changes: Sequence[Change], *, now: int) -> list[str]:
     return done
 
 
-def _convert_properties(log: TopicLog, changes: Sequence[Change]) -> None:
+def convert_properties(log: TopicLog, changes: Sequence[Change]) -> None:
     """Change the log's properties. The format is in the last commit, so that no change is lost to an interruption."""
     properties = combine_properties(changes)
     if None in properties.values():
@@ -80,7 +80,7 @@ def _read_format(log: TopicLog, table: TableRef) -> int:
     return get_format(table_properties.read(log.spark, table) or {})
 
 
-def _write_state_rows(log: TopicLog, *, now: int) -> bool:
+def write_state_rows(log: TopicLog, *, now: int) -> bool:
     """Write a state row for each partition of format 1, which stores only epochs. Return whether any was written."""
     attempts = Attempts(log.name, "could not upgrade the log", effect="Nothing was changed.")
     while attempts.start_next():

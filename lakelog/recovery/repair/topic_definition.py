@@ -27,7 +27,7 @@ from lakelog.model.topic_properties import (
 from lakelog.storage import tables
 from lakelog.storage.catalog import PART_PREFIX
 from lakelog.storage.reader import select_if_exists
-from lakelog.storage.table_properties import IDENTITY, PREFIX
+from lakelog.storage.table_properties import FORMAT, IDENTITY, PREFIX
 
 if TYPE_CHECKING:
     from pyspark.sql import SparkSession
@@ -91,7 +91,10 @@ def derive_properties(spark: SparkSession, latest: TableRef, merged: Progress) -
     """Return the properties that the latest table shows: the topic's id, partitions and types."""
     schema = tables.read(spark, latest).schema
     types = evolution.serialize_types(schema["key"].dataType, schema["value"].dataType)
-    return {**LOG_PROPERTIES, **build_identity(merged.uuid, len(merged.marks), types)}
+    identity = build_identity(merged.uuid, len(merged.marks), types)
+    # The format says how to read the other properties, so it comes from where they do.
+    del identity[FORMAT]
+    return {**LOG_PROPERTIES, **identity}
 
 
 def describe_rule(rule: OrderingRule) -> dict[str, str]:

@@ -5,6 +5,7 @@ from __future__ import annotations
 import contextlib
 from typing import TYPE_CHECKING
 
+from lakelog.api.binding.lake_table import LakeTable
 from lakelog.api.operations.repair.log import describe_losses
 from lakelog.api.operations.repair.plan import RepairPlan
 from lakelog.errors import Damaged
@@ -14,7 +15,7 @@ from lakelog.model.names import TableRef
 from lakelog.model.topic_log import TopicLog
 from lakelog.recovery.repair import damage
 from lakelog.recovery.repair.refill import Shortfall
-from lakelog.storage import table_properties, tables
+from lakelog.storage import tables
 from lakelog.storage.salvage.fsck import Loss, require_salvageable, salvage_table
 from lakelog.storage.salvage.survey import Survey, survey_table
 
@@ -36,7 +37,8 @@ def salvage_tables(spark: SparkSession, root: str, plan: RepairPlan) -> None:
         require_salvageable(survey)
         losses += damage.describe_losses(name, survey)
     if (log := damaged.get("bronze")) is not None and log.has_lost_rows:
-        table_properties.require_writable(plan.topic, log.properties)
+        if "runs" not in damaged:
+            LakeTable(spark, root).require_writable()
         losses += describe_losses(Shortfall("", log.version, None, [Loss.of(log)]), has_latest=not is_latest_lost)
     problems = [f"{survey.table}: {survey.summarize()}" for survey in damaged.values()]
     plan.approve(problems, "keep what is readable, and derive the rest from the other tables", losses)

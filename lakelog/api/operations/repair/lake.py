@@ -52,6 +52,7 @@ def repair_by_name(context: LakeContext, plan: RepairPlan) -> Repaired:
             files.drop_if_empty(context.spark, TableRef.of(context.root, "_lakelog", system_table))
         if not context.is_lake():
             _recreate_lake_table(context, plan)
+        context.table.require_writable()
         if table_properties.read(context.spark, TableRef.of(context.root, name, "bronze")) is None:
             _recreate_log(context, plan)
         _register(context, plan)
@@ -125,7 +126,7 @@ def _recreate_log(context: LakeContext, plan: RepairPlan) -> None:
         raise damage.build_both_lost_error(name)
     merged = read_stored_progress(spark, latest)
     reported = topic_definition.read_reported(spark, context.root, name, merged.uuid)
-    properties = reported or topic_definition.describe_rule(merged.rule)
+    properties = reported or {FORMAT: str(FORMAT_VERSION), **topic_definition.describe_rule(merged.rule)}
     properties |= topic_definition.derive_properties(spark, latest, merged)
     topic = _LostTopic(context.user_session, context.root, name, context.clock, context.table.defaults, properties)
     shortfall = Shortfall(f"the log {topic.bronze} is missing", None, read_progress(topic.log, from_rows=True))

@@ -9,18 +9,22 @@ import contextlib
 from dataclasses import replace
 
 from lakelog.api.binding.context import TopicContext
+from lakelog.api.binding.lake_table import LakeTable
 from lakelog.api.operations.recovery.integrity import load_snapshots
 from lakelog.api.operations.recovery.restore import snapshot_restored_state
 from lakelog.api.operations.repair import bookkeeping, files, log, published
 from lakelog.api.operations.repair.plan import PreviewEnded, RepairPlan
-from lakelog.errors import LogIncomplete
+from lakelog.api.operations.topics import upgrading
+from lakelog.errors import Damaged, LogIncomplete
+from lakelog.maintenance.upgrade import steps as upgrade_steps
+from lakelog.maintenance.upgrade.rules import list_texts
 from lakelog.model.results import Repaired
 from lakelog.model.targets import TARGETS
 from lakelog.model.text import hints_for_topic
 from lakelog.recovery import intents
 from lakelog.recovery.repair import repair
 from lakelog.snapshots import time_travel
-from lakelog.storage import table_properties, tables
+from lakelog.storage import tables
 
 
 def repair_topic(context: TopicContext, plan: RepairPlan) -> Repaired:
@@ -39,7 +43,10 @@ def build_preview(plan: RepairPlan) -> Repaired:
 def repair_rows(context: TopicContext, plan: RepairPlan) -> Repaired:
     """Run the stages that need a readable log."""
     context.refresh()
-    table_properties.require_writable(context.name, context.properties)
+    LakeTable(context.spark, context.root).require_writable()
+    is_old = upgrading.is_old(context)
+    if is_old:
+        _upgrade_log(context, plan)
     context.cached_end = None
     files.salvage_latest_table(context.log, plan)
     log.refill_log(context, plan)
@@ -61,6 +68,8 @@ def repair_rows(context: TopicContext, plan: RepairPlan) -> Repaired:
         snapshot_restored_state(context)
     with contextlib.suppress(PreviewEnded):
         bookkeeping.recreate_lost_tables(context, plan)
+    if is_old:
+        plan.done += upgrade_steps.upgrade(context.log, [], now=context.clock())
     plan.warnings += time_travel.describe_lost_snapshots(context.log)
     if plan.problems != result.problems and not plan.dry_run:
         version = tables.read_latest_version(context.spark, context.silver)
@@ -68,6 +77,18 @@ def repair_rows(context: TopicContext, plan: RepairPlan) -> Repaired:
     if plan.problems and context.pause is not None:
         plan.warnings.append(f"The topic is {context.pause.describe()}")
     return plan.add_to(result)
+
+
+def _upgrade_log(context: TopicContext, plan: RepairPlan) -> None:
+    """Make a log of an earlier format writable. The other steps need whole tables, so they follow the repair."""
+    changes = upgrading.list_changes(context)
+    plan.warnings += list_texts(changes)
+    plan.approve([f"{context.bronze} has an earlier format"], "upgrade it")
+    with contextlib.suppress(Damaged):
+        upgrade_steps.write_state_rows(context.log, now=context.clock())
+    upgrade_steps.convert_properties(context.log, changes)
+    plan.done.append("the log was upgraded")
+    context.refresh()
 
 
 def _rebuild(context: TopicContext) -> Repaired:

@@ -10,7 +10,7 @@ from contextlib import AbstractContextManager
 from typing import Any
 
 from lakelog.api.binding.lake_context import LakeContext
-from lakelog.api.operations.topics import inheritance
+from lakelog.api.operations.topics import inheritance, upgrading
 from lakelog.api.topic import Topic
 from lakelog.errors import Conflict, Damaged, InvalidConfig, InvalidRequest, NotFound, TopicNotFound
 from lakelog.ingest.inputs.inference import combine_settings, infer_topic
@@ -96,7 +96,7 @@ def create_topic(
     if not is_lake:
         context.table.create()
     else:
-        table_properties.require_writable(context.root, context.table.require_lake())
+        context.table.require_writable()
         if name in context.table.topics():
             create.require_no_orphaned_data(context.spark, context.root, name)
     create_log = functools.partial(
@@ -166,6 +166,7 @@ def import_topic(context: LakeContext, directory: str | os.PathLike[str], *, nam
     export = manifest.read(path)
     topic_name = export.topic if name is None else name
     check_topic_name(topic_name)
+    context.table.require_writable()
     if not context.is_lake():
         context.table.create()
     if topic_name in context.table.topics():
@@ -217,6 +218,7 @@ def _complete_topic(context: LakeContext, topic: Topic) -> None:
             context.table.register_topic(topic.name, topic.uuid)
         raise
     if import_info is not None:
+        upgrading.upgrade_imported(topic._context)
         topic.snapshot(at=import_info[0])
     context.table.register_topic(topic.name, topic.uuid)
 
