@@ -8,14 +8,18 @@ from dataclasses import replace
 
 from lakelog.log import state
 from lakelog.metadata.tail import LogEnd, read_log_end
+from lakelog.model.cleaning_policy import MAX_CLOCK_LEAD_MS
 from lakelog.model.retry import Attempts
 from lakelog.model.segments import Tail
 from lakelog.model.topic_log import TopicLog
 
 
 def is_old(tail: Tail, roll_ms: int, now: int) -> bool:
-    """Return whether the active segment is older than ``segment.ms`` or ``max.compaction.lag.ms`` allows."""
-    return tail.first_ms is not None and now - tail.first_ms > roll_ms
+    """Return whether the active segment is older than ``segment.ms`` or ``max.compaction.lag.ms`` allows.
+
+    A first record from the future tells nothing about that. Once the segment is closed, the time of its append counts.
+    """
+    return tail.first_ms is not None and not -MAX_CLOCK_LEAD_MS <= now - tail.first_ms <= roll_ms
 
 
 def select_rollable(end: LogEnd, predicate: Callable[[Tail], bool]) -> dict[int, Tail]:

@@ -14,6 +14,7 @@ from lakelog.model.json_values import to_json_value
 from lakelog.model.mapping import RowMapping
 from lakelog.model.records import build_not_null_sql, list_flat_columns
 from lakelog.model.spark_functions import F
+from lakelog.model.sql_tokens import escape_variables
 from lakelog.model.topic_log import TopicLog
 from lakelog.model.widening import widen_column
 from lakelog.quality import quarantine
@@ -55,7 +56,7 @@ def find_matches(log: TopicLog, where: str) -> Matches:
     parts = [_flatten(log, current, "NOT tombstone"), *(_flatten(log, rows, "false") for rows in others)]
     rows = frames.union_all(parts)
     try:
-        matching = rows.filter(where).groupBy(KEY).agg(F.max(IS_LIVE).alias("matches_now"))
+        matching = rows.filter(escape_variables(where)).groupBy(KEY).agg(F.max(IS_LIVE).alias("matches_now"))
         # Force analysis, which is lazy over Spark Connect.
         matching.schema  # noqa: B018
     except AnalysisException as error:

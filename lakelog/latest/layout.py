@@ -29,16 +29,17 @@ DELETION_VECTOR_FACTOR = 16
 MAX_FILE_BYTES = 128 << 20
 # Parquet tries a dictionary on the first page of each row group, which is wasted on unique values.
 SHORT_PAGES = {"parquet.page.row.count.limit": "4096"}
+# An optimized write would shuffle the sorted rows, and auto compaction would combine files regardless of their keys.
+KEEP_ORDER_PROPERTIES = {"delta.autoOptimize.optimizeWrite": "false", "delta.autoOptimize.autoCompact": "false"}
 # Delta passes table properties on to the Parquet writer, so these also apply to other Spark jobs and on serverless.
 LAYOUT_PROPERTIES = {
     "parquet.block.row.count.limit": str(ROW_GROUP_ROWS),
     # Limits row groups of wide rows, and all row groups on Spark 4.0, which ignores the row limit.
     "parquet.block.size": str(8 << 20),
     **SHORT_PAGES,
-    # Auto compaction would combine files regardless of their keys.
-    "delta.autoOptimize.autoCompact": "false",
+    **KEEP_ORDER_PROPERTIES,
 }
-# Session settings take precedence over table properties. An optimized write would shuffle the sorted rows.
+# Session settings take precedence over table properties.
 KEEP_ORDER_CONF = {
     "spark.databricks.delta.optimizeWrite.enabled": "false",
     "spark.databricks.delta.autoCompact.enabled": "false",

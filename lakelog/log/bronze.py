@@ -247,7 +247,7 @@ def advance_cache(
         batches = {(index, tail.end - 1): tail.batch for index, tail in before.tails.items() if tail.batch}
         later[EARLIER_BATCHES] = dict(list((earlier.get(EARLIER_BATCHES, {}) | batches).items())[-MAX_EARLIER_BATCHES:])
     if segments.APPENDED_SEGMENTS in earlier:
-        appended = segments.add_batch(earlier[segments.APPENDED_SEGMENTS], plan.assignments)
+        appended = segments.add_batch(earlier[segments.APPENDED_SEGMENTS], plan.assignments, now=now)
         if appended is not None:
             later[segments.APPENDED_SEGMENTS] = appended
     return end

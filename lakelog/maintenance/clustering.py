@@ -5,7 +5,6 @@ A bucket is also sorted if over `MAX_DELETED_FRACTION` of its rows are deleted. 
 
 from __future__ import annotations
 
-import json
 import math
 from dataclasses import dataclass
 from typing import TYPE_CHECKING, NamedTuple
@@ -24,6 +23,7 @@ from lakelog.publishing.layout import Layout
 from lakelog.publishing.owner_layout import ZOrder
 from lakelog.storage import history, table_properties, tables
 from lakelog.storage.reader import open_table
+from lakelog.storage.rewriting import rewrite_rows
 
 if TYPE_CHECKING:
     from pyspark.sql import DataFrame
@@ -104,14 +104,14 @@ def cluster_latest_table(log: TopicLog, *, force: bool = False) -> Rewrite:
     size = sum(bucket.size for bucket in chosen)
     files = layout.count_files(rows, size, table_rows=table_rows, has_vectors=has_vectors)
     where = f"bucket IN ({', '.join(str(bucket.bucket) for bucket in chosen)})"
-    version = tables.replace(
-        layout.sort_into_files(log.config, current.filter(where), files),
+    version = rewrite_rows(
+        log.spark,
         log.silver,
+        lambda rows: layout.sort_into_files(log.config, rows, files),
         where,
-        user_metadata=json.dumps({"lakelog": "maintain"}),
-        # Streams and the change data feed skip such a commit. With row tracking it is a change: the rows get new IDs.
-        options={"dataChange": stored.get("delta.enableRowTracking", "false")},
         conf=layout.KEEP_ORDER_CONF,
+        # With row tracking, the rows get new IDs.
+        is_change=stored.get("delta.enableRowTracking", "").lower() == "true",
     )
     return Rewrite(*_count_replaced_files(log, log.silver, version), is_whole=len(chosen) == len(buckets))
 
@@ -127,42 +127,41 @@ def cluster_published_table(
     """
     table = definition.table
     stored = Layout.read(definition)
+    files_before = definition.detail["numFiles"]
     is_kept = log.config.text(PUBLISHED_LAYOUT) == "keep"
     is_tiny = stored.size <= limits.REWRITTEN_TABLE_BYTES and not force
     may_z_order = (is_kept or not is_tiny) and not stored.is_clustered
     if may_z_order and z_order is not None and owner_layout.list_stored_columns(definition, z_order):
         if force or owner_layout.has_decayed(definition, z_order):
-            return Rewrite(*owner_layout.repeat_z_order(definition, z_order), is_whole=True)
+            # Databricks leaves out the files that it has already ordered, even if they hide rows.
+            return _describe(files_before, *owner_layout.repeat_z_order(definition, z_order))
         return Rewrite()
     if is_kept and stored.is_by_key:
         return Rewrite()
     if is_tiny or not stored.is_by_key or not _can_overwrite(definition):
-        return _optimize(definition)
+        return _describe(files_before, *history.optimize(log.spark, table))
     keys = Conversion(log.types, definition.schema).list_key_sql()
     with tables.translate_errors(table):
         current = tables.read_analyzed(log.spark, table)
         whole = next(iter(measure_buckets(current, bucket="0", key=f"struct({', '.join(keys)})")), None)
     if whole is None:
-        return _optimize(definition)
+        return _describe(files_before, *history.optimize(log.spark, table))
     if not (force or whole.needs_sorting(whole.rows, has_vectors=stored.has_vectors)):
         return Rewrite()
     files = layout.count_files(whole.rows, whole.size, has_vectors=stored.has_vectors)
     order = [F.expr(key) for key in keys]
-    version = tables.replace(
-        current.repartitionByRange(files, *order).sortWithinPartitions(*order),
+    version = rewrite_rows(
+        log.spark,
         table,
+        lambda rows: rows.repartitionByRange(files, *order).sortWithinPartitions(*order),
         F.lit(True),
-        user_metadata=json.dumps({"lakelog": "maintain"}),
-        options={"dataChange": "false"},
         conf=layout.KEEP_ORDER_CONF,
     )
     return Rewrite(*_count_replaced_files(log, table, version), is_whole=True)
 
 
-def _optimize(definition: Definition) -> Rewrite:
-    files = definition.detail["numFiles"]
-    removed, added = history.optimize(definition.spark, definition.table)
-    return Rewrite(removed, added, is_whole=removed >= files)
+def _describe(files_before: int, removed: int, added: int) -> Rewrite:
+    return Rewrite(removed, added, is_whole=removed >= files_before)
 
 
 def _can_overwrite(definition: Definition) -> bool:

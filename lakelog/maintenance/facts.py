@@ -38,6 +38,11 @@ class TableFacts:
         """The number of live files."""
         return int(self.detail["numFiles"])
 
+    @property
+    def is_clustered(self) -> bool:
+        """Whether the table has liquid clustering."""
+        return "clustering" in (self.detail["tableFeatures"] or [])
+
     @cached_property
     def commits(self) -> list[Any]:
         """Up to `RECENT_COMMITS` commits, newest first."""

@@ -130,9 +130,8 @@ def _build_commit_metadata(end: LogEnd) -> str:
 
 
 def _maintain_log(log: TopicLog, facts: TableFacts, end: LogEnd, *, full: bool) -> tuple[int, int]:
-    """Combine the log's small files. If it is tiny, or with ``full``, compact its closed segments whole."""
-    if full or facts.size <= limits.REWRITTEN_TABLE_BYTES:
-        return _optimize_log(log, end, closed=True)
+    """Combine the log's small files. If it is tiny, or with ``full``, also compact its closed segments whole."""
+    is_whole = full or facts.size <= limits.REWRITTEN_TABLE_BYTES
     try:
         removed, added = small_files.combine_records(facts, end)
     except InvalidRequest as error:
@@ -140,10 +139,10 @@ def _maintain_log(log: TopicLog, facts: TableFacts, end: LogEnd, *, full: bool) 
             raise
         # The platform rejects the size limit. A closed segment is then rewritten once, whatever its size.
         return _optimize_log(log, end, closed=True)
-    if facts.files < MIN_FILES_TO_COMPACT:
+    if not is_whole and facts.files < MIN_FILES_TO_COMPACT:
         return removed, added
-    control_removed, control_added = _optimize_log(log, end, closed=False)
-    return removed + control_removed, added + control_added
+    other_removed, other_added = _optimize_log(log, end, closed=is_whole)
+    return removed + other_removed, added + other_added
 
 
 def _optimize_log(log: TopicLog, end: LogEnd, *, closed: bool) -> tuple[int, int]:

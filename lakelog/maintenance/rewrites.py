@@ -161,7 +161,7 @@ class Rewrites:
         """
         is_purged = False
         with skip_if_restricted(self.skipped):
-            with small_files.limit_file_sizes(self.log.spark, small_files.MIN_LIMIT) as is_limited:
+            with small_files.limit_file_sizes(table.facts, small_files.MIN_LIMIT) as is_limited:
                 is_purged = is_limited and self._purge_files(table)
             is_purged = is_purged or self._sort(table, z_order, force=True)
             is_purged = is_purged or (not is_limited and self._purge_files(table))
@@ -170,8 +170,7 @@ class Rewrites:
         return is_purged
 
     def _purge_files(self, table: KeyedTable) -> bool:
-        is_clustered = "clustering" in table.facts.detail["tableFeatures"]
-        files = purging.purge_files(self.log.spark, table.table, is_clustered=is_clustered)
+        files = purging.purge_files(self.log.spark, table.table, is_clustered=table.facts.is_clustered)
         self._count(table, *(files or (0, 0)))
         return files is not None
 

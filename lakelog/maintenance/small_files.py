@@ -9,13 +9,13 @@ from __future__ import annotations
 
 import contextlib
 from collections.abc import Callable, Iterable, Iterator
-from typing import TYPE_CHECKING, Any
+from typing import Any
 
 from lakelog.errors import Conflict
 from lakelog.latest.layout import KEEP_ORDER_CONF, MAX_FILE_BYTES
 from lakelog.maintenance.clustering import MAX_DELETED_FRACTION
 from lakelog.maintenance.facts import TableFacts
-from lakelog.metadata.commit_metadata import build_metadata
+from lakelog.metadata.commit_metadata import build_metadata, get_metadata
 from lakelog.metadata.tail import LogEnd
 from lakelog.model.config import PUBLISHED_LAYOUT
 from lakelog.model.topic_log import TopicLog
@@ -27,10 +27,7 @@ from lakelog.storage.file_changes import FileChanges
 from lakelog.storage.session import get_conf
 from lakelog.storage.statement import override_conf
 
-if TYPE_CHECKING:
-    from pyspark.sql import SparkSession
-
-# Files are combined once the commits since the last OPTIMIZE have added this many small ones.
+# Files are combined once the commits since the last time have added this many small ones.
 MIN_SMALL_FILES = 16
 # A file is small below half of the table's average, within these bounds. Combined files grow to four times that limit.
 MIN_LIMIT = 64 << 10
@@ -41,6 +38,8 @@ MIN_UNORDERED_LIMIT = 2 << 20
 # With publish.layout=keep, any larger file may be a part of the owner's layout.
 MAX_KEPT_LIMIT = 1 << 20
 RECORD_SEGMENTS = "partition >= 0 AND segment >= 0"
+# This field of the commit metadata tells the OPTIMIZE of all `RECORD_SEGMENTS` from the log's others.
+COMBINED = "combined"
 
 
 def combine_small_files(log: TopicLog, end: LogEnd) -> dict[str, tuple[int, int]]:
@@ -65,7 +64,7 @@ def combine_small_files(log: TopicLog, end: LogEnd) -> dict[str, tuple[int, int]
 
 def combine_records(facts: TableFacts, end: LogEnd) -> tuple[int, int]:
     """Combine small files within each of the log's segments."""
-    metadata = build_metadata("maintain", checked=end.version, ends=end.ends())
+    metadata = build_metadata("maintain", checked=end.version, ends=end.ends(), **{COMBINED: True})
     return _combine(facts, lowest=MIN_UNORDERED_LIMIT, where=RECORD_SEGMENTS, metadata=metadata)
 
 
@@ -106,7 +105,7 @@ def _combine(
     if not has_many_small_files(facts.commits, highest) or facts.files < MIN_SMALL_FILES:
         return 0, 0
     limit = min(max(facts.size // facts.files // 2, lowest), highest)
-    with limit_file_sizes(spark, limit) as is_limited:
+    with limit_file_sizes(facts, limit) as is_limited:
         if not is_limited:
             raise build_restricted_error(
                 table, "small files are not combined, because this Spark does not let lakelog limit OPTIMIZE to them"
@@ -117,11 +116,11 @@ def _combine(
 def has_many_small_files(commits: Iterable[Any], limit: int) -> bool:
     """Return whether a table's recent commits, newest first, may have left enough files below ``limit`` to combine.
 
-    That is also assumed if they reach back neither to an OPTIMIZE nor to the table's creation.
+    That is also assumed if they reach back neither to the last such step nor to the table's creation.
     """
     added = 0
     for commit in commits:
-        if commit["operation"] == "OPTIMIZE":
+        if _has_combined(commit):
             return added >= MIN_SMALL_FILES
         changes = FileChanges.of(commit)
         if changes.added_bytes < limit * changes.added:
@@ -131,16 +130,26 @@ def has_many_small_files(commits: Iterable[Any], limit: int) -> bool:
     return True
 
 
+def _has_combined(commit: Any) -> bool:
+    """Return whether a commit looked at all small files. One with a predicate, as for the control rows, did not."""
+    if commit["operation"] != "OPTIMIZE":
+        return False
+    predicate = (commit["operationParameters"] or {}).get("predicate")
+    return predicate in (None, "[]") or COMBINED in get_metadata(commit)
+
+
 @contextlib.contextmanager
-def limit_file_sizes(spark: SparkSession, limit: int) -> Iterator[bool]:
+def limit_file_sizes(facts: TableFacts, limit: int) -> Iterator[bool]:
     """Make OPTIMIZE and REORG in a block combine only files below ``limit`` bytes. Yield whether Spark allows that."""
     settings = {
         **KEEP_ORDER_CONF,
         history.MIN_FILE_SIZE: str(limit),
-        history.MAX_FILE_SIZE: str(COMBINED_FACTOR * limit),
         "spark.databricks.delta.optimize.maxDeletedRowsRatio": str(MAX_DELETED_FRACTION),
         # With liquid clustering, Delta would otherwise cluster all earlier files again, up to 100 GB.
         "spark.databricks.delta.optimize.clustering.mergeStrategy.minCubeSize.threshold": str(limit),
     }
-    with override_conf(spark, settings):
-        yield get_conf(spark, history.MIN_FILE_SIZE) == str(limit)
+    # Clustering would also cut a larger file down to this size. Such a table has no order of files to keep.
+    if not facts.is_clustered:
+        settings[history.MAX_FILE_SIZE] = str(COMBINED_FACTOR * limit)
+    with override_conf(facts.spark, settings):
+        yield get_conf(facts.spark, history.MIN_FILE_SIZE) == str(limit)

@@ -63,14 +63,23 @@ def read_available(log: TopicLog, end: LogEnd) -> tuple[SegmentLayout, dict[int,
 
 
 def add_batch(
-    appended: Mapping[int, Sequence[Segment]], assignments: Mapping[int, OffsetAssignment]
+    appended: Mapping[int, Sequence[Segment]], assignments: Mapping[int, OffsetAssignment], *, now: int
 ) -> dict[int, list[Segment]] | None:
     """Return the segments as `_read_appended_segments` would after one more append, or None if only it can tell."""
     after = {index: list(listed) for index, listed in appended.items()}
     for index, placed in assignments.items():
         listed = after.setdefault(index, [])
         first_ms = None if placed.undated else placed.first_ms
-        segment = Segment(placed.segment, placed.end, placed.records, placed.octets, first_ms, placed.largest_ms)
+        segment = Segment(
+            placed.segment,
+            placed.end,
+            placed.records,
+            placed.octets,
+            first_ms,
+            placed.largest_ms,
+            opened_ms=now,
+            appended_ms=now,
+        )
         if listed and listed[-1].base >= placed.segment:
             last = listed.pop()
             if last.base > placed.segment or last.first_ms is None:
@@ -80,6 +89,8 @@ def add_batch(
                 records=last.records + placed.records,
                 first_ms=last.first_ms,
                 largest_ms=max(last.largest_ms, placed.largest_ms),
+                opened_ms=None if last.opened_ms is None else min(last.opened_ms, now),
+                appended_ms=max(last.appended_ms or now, now),
             )
         listed.append(segment)
     return after
@@ -141,9 +152,10 @@ def _read_appended_segments(
         SELECT `partition`, segment, count(*) AS batch_rows, max(batch_offset) + 1 AS end_offset,
                sum(records) AS records, max_by(size, batch_offset) AS size, max(largest_ms) AS largest_ms,
                min_by(first_ms, timed_offset) AS first_ms, min_by(undated, timed_offset) AS undated,
+               min(append_ms) AS opened_ms, max(append_ms) AS appended_ms,
                count(CASE WHEN largest_ms IS NULL AND records > 0 THEN 1 END) AS without_largest
         FROM (
-            SELECT `partition`, segment, `offset` AS batch_offset,
+            SELECT `partition`, segment, `offset` AS batch_offset, unix_millis(appended_at) AS append_ms,
                    CASE WHEN get_json_object(control, '$.first') IS NOT NULL THEN `offset` END AS timed_offset,
                    CAST(get_json_object(control, '$.records') AS BIGINT) AS records,
                    CAST(get_json_object(control, '$.octets') AS BIGINT) AS size,
@@ -159,7 +171,16 @@ def _read_appended_segments(
     for (partition, base), row in sorted(described.items()):
         largest_ms = times.get((partition, base), row["largest_ms"]) or 0
         first_ms = None if row["undated"] else row["first_ms"]
-        segment = Segment(base, row["end_offset"], row["records"] or 0, row["size"] or 0, first_ms, largest_ms)
+        segment = Segment(
+            base,
+            row["end_offset"],
+            row["records"] or 0,
+            row["size"] or 0,
+            first_ms,
+            largest_ms,
+            opened_ms=row["opened_ms"],
+            appended_ms=row["appended_ms"],
+        )
         segments.setdefault(partition, []).append(segment)
     return segments, sum(row["batch_rows"] for row in rows)
 

@@ -29,13 +29,16 @@ ERROR = "error"
 ACTIVE = "active"
 LAG = "min-compaction-lag"
 NOT_SELECTED = "not-selected"
+# For the two lags, a record that is dated further than this after its append counts from the append.
+MAX_CLOCK_LEAD_MS = 86_400_000
 
 
 @dataclass(frozen=True)
 class Segment:
     """A segment's offset range, record count, size in bytes, and first and largest timestamps in milliseconds.
 
-    ``first_ms`` is None if the first record has no timestamp. Such a segment is never overdue.
+    ``first_ms`` is None if the first record has no timestamp. Such a segment is never overdue. ``opened_ms`` and
+    ``appended_ms`` are the times of its first and last append, if they are known.
     """
 
     base: int
@@ -44,11 +47,29 @@ class Segment:
     octets: int
     first_ms: int | None
     largest_ms: int
+    opened_ms: int | None = None
+    appended_ms: int | None = None
+
+    @property
+    def lag_start_ms(self) -> int | None:
+        """The time from which ``max.compaction.lag.ms`` runs, if it does."""
+        if self.first_ms is None or self.first_ms <= 0:
+            return None
+        return _distrust_future(self.first_ms, self.opened_ms)
+
+    @property
+    def newest_ms(self) -> int:
+        """The time from which ``min.compaction.lag.ms`` runs."""
+        return _distrust_future(self.largest_ms, self.appended_ms)
 
     @property
     def weight(self) -> int:
         """The size used in the dirty ratio. Each record counts at least one byte, even a delete of an empty key."""
         return max(self.octets, self.records)
+
+
+def _distrust_future(record_ms: int, append_ms: int | None) -> int:
+    return append_ms if append_ms is not None and record_ms > append_ms + MAX_CLOCK_LEAD_MS else record_ms
 
 
 @dataclass(frozen=True)
@@ -118,7 +139,7 @@ def decide(
     first = log.first_dirty
     min_lag = config.number("min.compaction.lag.ms")
     dirty = [segment for segment in log.closed if segment.end > first]
-    first_recent = next((segment.base for segment in dirty if min_lag > 0 and segment.largest_ms > now - min_lag), None)
+    first_recent = next((segment.base for segment in dirty if min_lag > 0 and segment.newest_ms > now - min_lag), None)
     to = max(first, min(log.active, log.active if first_recent is None else first_recent))
     cleanable = sum(segment.weight for segment in dirty if segment.base < to)
     clean = sum(segment.weight for segment in log.closed if segment.end <= first)
@@ -154,8 +175,8 @@ def _can_wait(log: PartitionLog, config: TopicConfig, *, live_keys: int, now: in
     """
     if config.number("max.compaction.lag.ms") == LONG_MAX or config.is_set("min.cleanable.dirty.ratio"):
         return False
-    first_ms = next(segment.first_ms for segment in log.closed if segment.end > log.first_dirty)
-    if first_ms is None or not 0 < first_ms <= now:
+    start_ms = next(segment.lag_start_ms for segment in log.closed if segment.end > log.first_dirty)
+    if start_ms is None or start_ms > now:
         return False
     records = sum(segment.records for segment in log.segments if segment.end > log.start)
     # Each live key keeps one record, unless that is among those below the log start.
@@ -199,7 +220,7 @@ def apply_byte_limit(
 
 def _compute_delay(dirty: Sequence[Segment], lag: int, now: int) -> int:
     """Return how long the oldest dirty segment is overdue. As in Kafka, timestamps of 0 or less are ignored."""
-    start_times = [segment.first_ms for segment in dirty if segment.first_ms is not None and segment.first_ms > 0]
+    start_times = [segment.lag_start_ms for segment in dirty if segment.lag_start_ms is not None]
     return max(0, now - lag - min(start_times)) if start_times and lag < LONG_MAX else 0
 
 

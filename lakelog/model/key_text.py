@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import json
+import re
 from decimal import Decimal
 from typing import Any
 
@@ -16,7 +17,9 @@ def parse_key_text(text: str, key_type: Any, topic: str) -> Any:
     needs no quotes. A key with one field may be given as that field's value.
     """
     fields = getattr(key_type, "fields", [])
-    inner = fields[0].dataType if len(fields) == 1 and not text.lstrip().startswith("{") else key_type
+    # Braces without a colon or a quotation mark, as around a GUID, are no attempt at a JSON object.
+    is_object = re.match(r'\s*\{(\s*\}|.*[:"])', text, re.DOTALL) is not None
+    inner = fields[0].dataType if len(fields) == 1 and not is_object else key_type
     name = inner.simpleString()
     is_literal = name == "string" or (name == "binary" and not text.startswith('{"hex"'))
     try:

@@ -9,7 +9,7 @@ from dataclasses import asdict, dataclass
 from typing import Any, TypeVar
 
 from lakelog.errors import InvalidConfig
-from lakelog.model.sql_tokens import STRING, Token, tokenize
+from lakelog.model.sql_tokens import STRING, Token, escape_variables, tokenize
 
 MAPPING_OPTIONS = ("select", "where", "delete_when", "preset", "partial", "ignore_nulls")
 DMS = "dms"
@@ -76,7 +76,14 @@ class RowMapping:
         for option, flag in (("partial", partial), ("ignore_nulls", ignore_nulls)):
             if flag is not None and not isinstance(flag, bool):
                 raise InvalidConfig(f"{prefix}{option} must be true or false, got {flag!r}.", setting=prefix + option)
-        return cls(tuple(expressions), where, delete_when, preset, bool(partial or ignore_nulls), bool(ignore_nulls))
+        return cls(
+            select=tuple(map(escape_variables, expressions)),
+            where=where and escape_variables(where),
+            delete_when=delete_when and escape_variables(delete_when),
+            preset=preset,
+            partial=bool(partial or ignore_nulls),
+            ignore_nulls=bool(ignore_nulls),
+        )
 
     def __bool__(self) -> bool:
         return bool(self.arguments())

@@ -9,8 +9,8 @@ from typing import Any
 
 from lakelog.model.log_state import PartitionState
 
-# A batch row names at most this many files.
-MAX_NAMED_FILES = 1000
+# A batch row names at most this many files. No batch of a source may have more, or they could not be reverted.
+MAX_NAMED_FILES = 2000
 
 
 @dataclass(frozen=True)

@@ -122,6 +122,24 @@ def blank_comments(sql: str, engine: str = "spark") -> str:
     return apply_edits(sql, (Edit(token.start, token.end, " " * len(token.text)) for token in comments))
 
 
+def escape_variables(sql: str) -> str:
+    """Keep ``${name}`` in the string literals of Spark SQL, which Spark would replace by a setting or by nothing."""
+    if "${" not in sql:
+        return sql
+    edits = []
+    for token in scan(sql):
+        if token.kind != STRING or "${" not in token.text:
+            continue
+        if token.text[0] in "rR":
+            # A raw string has no escapes, but Spark joins adjacent literals.
+            quote = token.text[1]
+            text = token.text.replace("${", f"${quote} r{quote}{{")
+        else:
+            text = re.sub(r"\\?\$(?=\{)|(\\.)", lambda match: match[1] or r"\u0024", token.text, flags=re.DOTALL)
+        edits.append(Edit(token.start, token.end, text))
+    return apply_edits(sql, edits)
+
+
 def empty_strings(sql: str) -> str:
     """Replace each string literal of Spark SQL with an empty string literal."""
     return apply_edits(sql, (Edit(token.start, token.end, "''") for token in scan(sql) if token.kind == STRING))

@@ -6,6 +6,7 @@ from typing import TYPE_CHECKING, Any
 
 from lakelog.errors import InvalidConfig, Refused
 from lakelog.latest import history_columns, soft_deletes, views
+from lakelog.latest.layout import KEEP_ORDER_PROPERTIES
 from lakelog.model import delta_types
 from lakelog.model.column_settings import select_columns, validate_flag
 from lakelog.model.config import UNPUBLISHED_COLUMNS
@@ -22,7 +23,7 @@ from lakelog.storage import statistics, tables
 from lakelog.storage.catalog import DELETION_VECTORS, requires_deletion_vectors
 from lakelog.storage.change_feed import FEED_COLUMNS
 from lakelog.storage.errors import get_condition, summarize_error
-from lakelog.storage.filesystem import list_directory
+from lakelog.storage.filesystem import list_directory, remove_unused_log
 from lakelog.storage.schemas import create_schema
 from lakelog.storage.statement import lock_for_commit
 
@@ -30,7 +31,7 @@ if TYPE_CHECKING:
     from pyspark.sql.types import StructType
 
 # A session may make new tables append-only.
-NEW_TABLE_PROPERTIES = {"delta.enableChangeDataFeed": "true", "delta.appendOnly": "false"}
+NEW_TABLE_PROPERTIES = {"delta.enableChangeDataFeed": "true", "delta.appendOnly": "false", **KEEP_ORDER_PROPERTIES}
 
 
 def find_flag(log: TopicLog) -> Flag | None:
@@ -189,6 +190,7 @@ def create(log: TopicLog, table: TableRef) -> None:
         )
 
     with lock_for_commit(log.spark, table, creating=True), tables.translate_errors(table):
+        remove_unused_log(log.spark, table)
         try:
             run(wanted)
         except Exception as error:

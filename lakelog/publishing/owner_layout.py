@@ -7,14 +7,17 @@ from __future__ import annotations
 
 import json
 import math
-from collections.abc import Iterable
-from typing import Any, NamedTuple
+from collections.abc import Iterable, Sequence
+from typing import TYPE_CHECKING, Any, NamedTuple
 
 from lakelog.model.mapping import find_references
 from lakelog.model.names import quote_identifier
 from lakelog.publishing.definition import Definition
 from lakelog.storage import history
 from lakelog.storage.file_changes import FileChanges
+
+if TYPE_CHECKING:
+    from pyspark.sql.types import DataType
 
 # How many commits are searched for a Z-order.
 MAX_COMMITS = 10_000
@@ -54,7 +57,18 @@ def list_stored_columns(definition: Definition, z_order: ZOrder) -> list[str]:
     """Quote the columns of a Z-order that the table still has. Delta rejects a partition column."""
     stored = set(map(str.lower, definition.schema.names)) - set(map(str.lower, definition.partitioned_by))
     paths = [(name,) if name.lower() in stored else find_references(name)[0] for name in z_order.columns]
-    return [".".join(map(quote_identifier, path)) for path in paths if path[0].lower() in stored]
+    kept = [path for path in paths if path[0].lower() in stored and _has(definition.schema, path)]
+    return [".".join(map(quote_identifier, path)) for path in kept]
+
+
+def _has(data_type: DataType, path: Sequence[str]) -> bool:
+    """Return whether a struct has a field, which may be nested."""
+    for name in path:
+        fields = {field.name.lower(): field.dataType for field in getattr(data_type, "fields", ())}
+        if name.lower() not in fields:
+            return False
+        data_type = fields[name.lower()]
+    return True
 
 
 def has_decayed(definition: Definition, last: ZOrder) -> bool:

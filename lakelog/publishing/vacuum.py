@@ -16,7 +16,7 @@ from lakelog.ingest.files.tasks import escape_glob
 from lakelog.model.names import TableRef
 from lakelog.publishing.definition import Definition
 from lakelog.storage import history, tables
-from lakelog.storage.errors import get_condition
+from lakelog.storage.errors import denies_path_access, get_condition
 from lakelog.storage.statement import override_conf, use_writer_conf
 
 if TYPE_CHECKING:
@@ -36,7 +36,9 @@ def vacuum_published(spark: SparkSession, table: TableRef) -> None:
     """
     try:
         other = find_other_file(Definition.read(spark, table))
-    except NotReady:
+    except Exception as error:
+        if not (isinstance(error, NotReady) or denies_path_access(error)):
+            raise
         other = "any other files in its directory, which this user may not list"
     try:
         history.vacuum(spark, table, lite=other is not None)
@@ -59,7 +61,7 @@ def find_other_file(definition: Definition) -> str | None:
     Cost: lists the directory.
     """
     spark = definition.spark
-    location = definition.detail["location"].rstrip("/")
+    location = (definition.detail["location"] or "").rstrip("/")
     if _is_managed_by_unity(location):
         return None
     folders = "".join(f"{re.escape(name)}=[^/]*/" for name in definition.partitioned_by)
@@ -80,8 +82,11 @@ def find_other_file(definition: Definition) -> str | None:
 
 
 def _is_managed_by_unity(location: str) -> bool:
-    """Return whether Unity Catalog chose the directory, in which case it allows no access by path."""
-    return "/__unitystorage/" in location or re.search(r"/tables/[0-9a-f-]{36}$", location) is not None
+    """Return whether Unity Catalog chose the directory, in which case it allows no access by path.
+
+    It may also keep the location to itself. No other writer can then have put files there.
+    """
+    return not location or "/__unitystorage/" in location or re.search(r"/tables/[0-9a-f-]{36}$", location) is not None
 
 
 def _list_files(spark: SparkSession, location: str, pattern: str) -> list[str]:

@@ -21,6 +21,7 @@ from lakelog.model.records import HEADERS, build_not_null_sql, list_flat_columns
 from lakelog.model.results.erasure import UNKNOWN_KEY
 from lakelog.model.row_rules import build_rule_columns
 from lakelog.model.spark_functions import F
+from lakelog.model.sql_tokens import escape_variables
 from lakelog.model.topic_log import TopicLog
 from lakelog.quality.conditions import summarize_spark_error
 
@@ -136,7 +137,10 @@ class Fix:
         wide = rows.withColumn("__fix_row", F.lit(0)).select(*originals, *metadata, *rule_columns)
         types = {name: settable[name] for name in self.expressions}
         try:
-            results = [F.expr(text).alias(f"__lakelog_said_{name}") for name, text in self.expressions.items()]
+            results = [
+                F.expr(escape_variables(text)).alias(f"__lakelog_said_{name}")
+                for name, text in self.expressions.items()
+            ]
             casts = [
                 F.col(quote_identifier(f"__lakelog_said_{name}")).cast(data_type).alias(f"__lakelog_set_{name}")
                 for name, data_type in types.items()

@@ -24,7 +24,7 @@ from lakelog.model.config import did_you_mean
 from lakelog.model.mapping import find_references
 from lakelog.model.names import quote_identifier
 from lakelog.model.row_rules import MAX_ROW_RULES, RowRule, RowRules
-from lakelog.model.sql_tokens import NAME, Edit, apply_edits, scan
+from lakelog.model.sql_tokens import NAME, Edit, apply_edits, escape_variables, scan
 from lakelog.quality import rowwise
 from lakelog.quality.parameters import Parameter, pin_clock, resolve_argument
 from lakelog.quality.row_conditions import translate_row_condition
@@ -306,12 +306,14 @@ def _parse_check(
     kwargs = _respell_columns(kwargs, columns)
     for argument in ("expression", "row_condition"):
         if isinstance(kwargs.get(argument), str):
-            kwargs[argument] = pin_clock(kwargs[argument], columns)
+            kwargs[argument] = escape_variables(pin_clock(kwargs[argument], columns))
     if type_name == "unexpected_rows_expectation" and isinstance(kwargs.get("unexpected_rows_query"), str):
         # Great Expectations' own implementation gives incorrect results with Spark.
         query = kwargs.pop("unexpected_rows_query").rstrip("; \t\r\n")
         type_name = QUERY
         kwargs = {**kwargs, "name": name, "query": query}
+    if isinstance(kwargs.get("query"), str):
+        kwargs["query"] = escape_variables(kwargs["query"])
     mostly = kwargs.get("mostly", 1.0)
     if isinstance(mostly, bool) or not isinstance(mostly, (int, float)) or not 0 <= mostly <= 1:
         raise InvalidConfig(f"{type_name}: mostly={mostly!r} must be a number from 0 to 1.")

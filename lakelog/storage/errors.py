@@ -32,6 +32,9 @@ REJECTED_CONDITION = re.compile("UNSUPPORTED|UNRESOLVED_ROUTINE|OPERATION_NOT_AL
 # The class of SQLSTATE values for "feature not supported".
 UNSUPPORTED_STATE_CLASS = "0A"
 PERMISSION_CONDITIONS = ("INSUFFICIENT_PERMISSIONS", "PERMISSION_DENIED", "UNAUTHORIZED_ACCESS")
+PATH_DENIED = re.compile(
+    r"PERMISSION_DENIED|LOCATION_OVERLAP|overlaps with managed storage|path-based access|AccessDenied", re.IGNORECASE
+)
 VERSION_UNAVAILABLE_CONDITIONS = (
     "DELTA_UNSUPPORTED_TIME_TRAVEL",
     "DELTA_VERSIONS_NOT_CONTIGUOUS",
@@ -91,6 +94,15 @@ def is_unsupported(error: BaseException) -> bool:
     return isinstance(error, NotImplementedError) or bool(
         re.search(r"NOT_SUPPORTED|NOT_IMPLEMENTED|UNSUPPORTED_(CONNECT_)?(FEATURE|OPERATION)", get_condition(error))
     )
+
+
+def denies_path_access(error: BaseException) -> bool:
+    """Return whether a table's files may not be read by their paths, as those of Unity Catalog's managed tables.
+
+    The error may be the engine's, or the one that it was translated to.
+    """
+    original = error.__cause__ if isinstance(error, LakelogError) and error.__cause__ else error
+    return get_condition(original).startswith(PERMISSION_CONDITIONS) or PATH_DENIED.search(str(original)) is not None
 
 
 def find_rejection(error: BaseException) -> BaseException | None:

@@ -17,7 +17,7 @@ from lakelog.model.names import TableRef, get_scheme, quote_identifier, quote_li
 from lakelog.model.spark_functions import F
 from lakelog.storage.deltars.stores import get_key, get_storage_options
 from lakelog.storage.errors import get_condition
-from lakelog.storage.location import qualify_location, resolve_local_path
+from lakelog.storage.location import locate_schema, qualify_location, resolve_local_path
 from lakelog.storage.session import get_conf
 from lakelog.storage.store_settings import DEFAULT_REGION, S3_SCHEMES, get_bucket
 
@@ -26,6 +26,8 @@ if TYPE_CHECKING:
 
 # What a table directory contains before its first commit or after an interrupted deletion.
 LEFTOVER_ENTRY = re.compile(r"_delta_log|(partition|bucket)=-?\d+")
+# A commit or a checkpoint. The temporary file of a commit starts with a dot.
+VERSIONED_FILE = re.compile(r"\d{20}\.")
 # Where Databricks mounts Unity Catalog volumes.
 VOLUMES = "/Volumes/"
 
@@ -121,6 +123,21 @@ def is_leftover_directory(spark: SparkSession, folder: str) -> bool:
     path = resolve_local_path(spark, folder)
     entries = list_directory(spark, folder) if path is not None else []
     return bool(entries) and all(LEFTOVER_ENTRY.fullmatch(name) for name in entries)
+
+
+def remove_unused_log(spark: SparkSession, table: TableRef) -> None:
+    """Remove a local ``_delta_log`` without commits, beside which Delta creates no table. The caller holds the lock.
+
+    A creation leaves one if it fails, as on a full disk.
+    """
+    location = table.path
+    if location is None and (schema := locate_schema(spark, table)):
+        location = f"{schema.rstrip('/')}/{table.name[-1].lower()}"
+    path = resolve_local_path(spark, location) if location else None
+    if path is None or not os.path.isdir(folder := os.path.join(path, "_delta_log")):
+        return
+    if not any(VERSIONED_FILE.match(name) for _, _, names in os.walk(folder) for name in names):
+        shutil.rmtree(folder)
 
 
 def contains_files(spark: SparkSession, folder: str) -> bool:

@@ -14,7 +14,7 @@ from lakelog.storage.commits import (
     read_version_if_untagged,
 )
 from lakelog.storage.statement import ignore_retention, lock_for_commit, override_conf, plan_once, small_statement
-from lakelog.storage.tables import build_version_query, overwrite, read, translate_errors
+from lakelog.storage.tables import build_version_query, name_operations, overwrite, read, translate_errors
 
 if TYPE_CHECKING:
     from pyspark.sql import DataFrame, Row, SparkSession
@@ -55,7 +55,7 @@ def read_commits(spark: SparkSession, table: TableRef) -> list[Row]:
             "operationParameters"
         )
         rows = spark.sql(f"DESCRIBE HISTORY {table.sql()}").select("version", age, "operation", parameters).collect()
-    return sorted(rows, key=lambda row: -int(row["version"]))
+    return sorted(name_operations(rows), key=lambda row: -int(row["version"]))
 
 
 def restore(spark: SparkSession, table: TableRef, version: int) -> int | None:

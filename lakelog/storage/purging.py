@@ -2,17 +2,17 @@
 
 from __future__ import annotations
 
-import json
 from typing import TYPE_CHECKING
 from urllib.parse import unquote
 
-from lakelog.errors import NotReady
 from lakelog.model.names import TableRef, quote_identifier
 from lakelog.storage import history
 from lakelog.storage.catalog import build_restricted_error
 from lakelog.storage.commits import get_commit_tag
+from lakelog.storage.errors import denies_path_access
 from lakelog.storage.file_reader import create_reader, escape_glob
-from lakelog.storage.tables import read, read_analyzed, read_detail, read_history, replace, translate_errors
+from lakelog.storage.rewriting import rewrite_rows
+from lakelog.storage.tables import read, read_detail, read_history, translate_errors
 
 if TYPE_CHECKING:
     from pyspark.sql import DataFrame, SparkSession
@@ -52,8 +52,10 @@ def purge_files(spark: SparkSession, table: TableRef, *, is_clustered: bool) -> 
         return files
     try:
         is_purged = not _has_hidden_rows(spark, table)
-    except NotReady:
-        # Only Unity Catalog denies access to the files, and Databricks purges clustered tables.
+    except Exception as error:
+        if not denies_path_access(error):
+            raise
+        # Only Unity Catalog does that, and Databricks purges clustered tables.
         return files
     return (files or (0, 0)) if is_purged else _copy_all_files(spark, table)
 
@@ -74,10 +76,10 @@ def _copy_all_files(spark: SparkSession, table: TableRef) -> tuple[int, int]:
     # With row tracking, the rows would get new ids.
     if "rowTracking" in before["tableFeatures"]:
         raise build_restricted_error(table, CANNOT_PURGE_CLUSTERED)
-    metadata = json.dumps({"lakelog": "maintain"})
+    files = max(1, before["numFiles"])
     try:
         # Delta drops the clustering in an overwrite without replaceWhere.
-        replace(read_analyzed(spark, table), table, "true", user_metadata=metadata, options={"dataChange": "false"})
+        rewrite_rows(spark, table, lambda rows: rows.coalesce(files), "true", conf={})
     except AnalysisException as error:
         # For example, Delta rejects the values of an identity column.
         raise build_restricted_error(table, CANNOT_PURGE_CLUSTERED) from error
@@ -105,7 +107,9 @@ def _rewrite_all_files(spark: SparkSession, table: TableRef) -> None:
         history.MAX_FILE_SIZE: str(file_bytes),
         "spark.databricks.delta.optimize.zorder.checkStatsCollection.enabled": "false",
     }
-    history.run_maintenance(spark, table, f"OPTIMIZE {table.sql()} ZORDER BY ({column})", None, conf)
+    removed, _ = history.optimize(spark, table, z_order=[column], conf=conf)
+    if removed < detail["numFiles"]:
+        raise build_restricted_error(table, CANNOT_PURGE)
 
 
 def _choose_order_column(rows: DataFrame) -> str | None:

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import datetime
 import uuid
-from collections.abc import Mapping
+from collections.abc import Iterable, Mapping
 from typing import TYPE_CHECKING
 
 from lakelog.errors import Conflict, NotFound
@@ -34,7 +34,7 @@ from lakelog.storage.errors import SOURCE_CHANGED as SOURCE_CHANGED
 from lakelog.storage.errors import get_condition
 from lakelog.storage.errors import translate_errors as translate_errors
 from lakelog.storage.errors import translate_input_errors as translate_input_errors
-from lakelog.storage.filesystem import is_leftover_directory, remove
+from lakelog.storage.filesystem import is_leftover_directory, remove, remove_unused_log
 from lakelog.storage.frames import is_cached
 from lakelog.storage.statement import (
     enforce_retention,
@@ -50,6 +50,7 @@ if TYPE_CHECKING:
 # The highest possible table version.
 MAX_VERSION = 2**63 - 1
 REPARTITION_BEFORE_WRITE = "spark.databricks.delta.merge.repartitionBeforeWrite.enabled"
+OPTIMIZED_WRITES = "spark.databricks.delta.optimizeWrite.enabled"
 # These take the place of the session's defaults for new tables.
 DEFAULT_PROPERTIES = {
     # Leases, snapshot names and guards rely on serializable commits. Databricks defaults to WriteSerializable.
@@ -101,6 +102,8 @@ def create(
             and is_leftover_directory(spark, table.path)
         ):
             remove(spark, table.path)
+        if not replace:
+            remove_unused_log(spark, table)
         before = read_version_if_untagged(spark, table, tag)
         try:
             writer.replace() if replace else _create_as_required(writer)
@@ -187,6 +190,9 @@ def replace(
     if isinstance(where, str):
         options = {**(options or {}), "replaceWhere": where}
         where = F.lit(True)
+    if OPTIMIZED_WRITES in (conf or {}):
+        # Serverless compute rejects the session's setting, but not the writer's.
+        options = {**(options or {}), "optimizeWrite": (conf or {})[OPTIMIZED_WRITES]}
     spark = rows.sparkSession
     tag = create_commit_tag(user_metadata)
     with lock_for_commit(spark, table), translate_errors(table), override_conf(spark, conf or {}):
@@ -284,7 +290,14 @@ def read_history(spark: SparkSession, table: TableRef, limit: int) -> list[Row]:
     if limit == 1 and (latest := commit_file.read_latest_commit(spark, table)) is not None:
         return [latest]
     with translate_errors(table), small_statement(spark):
-        return list(spark.sql(f"DESCRIBE HISTORY {table.sql()} LIMIT {int(limit)}").collect())
+        return name_operations(spark.sql(f"DESCRIBE HISTORY {table.sql()} LIMIT {int(limit)}").collect())
+
+
+def name_operations(commits: Iterable[Row]) -> list[Row]:
+    """Give an empty operation to the commits without one. Delta's protocol lets a writer leave it out."""
+    from pyspark.sql import Row
+
+    return [commit if commit["operation"] else Row(**{**commit.asDict(), "operation": ""}) for commit in commits]
 
 
 def read_latest_version(spark: SparkSession, table: TableRef) -> int:

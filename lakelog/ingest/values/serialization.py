@@ -99,7 +99,18 @@ def _serialize_field(name: str, value: Any, types: Mapping[str, DataType]) -> st
     value = _convert_numpy(value, name)
     if name == "timestamp" and isinstance(value, datetime.datetime):
         return str((_assume_utc(value) - EPOCH) // datetime.timedelta(milliseconds=1))
-    return serialize_value(value, types.get(name), name)
+    if name in types:
+        return serialize_value(value, types[name], name)
+    try:
+        # A mapping may convert a column of a flat record, so the topic's type counts only where one is needed.
+        return serialize_value(value, None, name)
+    except ValueError:
+        return serialize_value(value, _find_column_type(name, types), name)
+
+
+def _find_column_type(name: str, types: Mapping[str, DataType]) -> DataType | None:
+    fields = [field for side in types.values() for field in getattr(side, "fields", ())]
+    return next((field.dataType for field in fields if field.name.lower() == name.lower()), None)
 
 
 def _assume_utc(value: datetime.datetime) -> datetime.datetime:

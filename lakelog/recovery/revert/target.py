@@ -163,6 +163,10 @@ def _match_id(topic: str, appends: Appends, loads: Sequence[Load], name: str) ->
             fix="Give more characters of the id.",
         )
     if not matches:
+        for load in loads:
+            is_unnamed = any(row.file_ranges and _may_lack(row, name) for row in appends.batches.get(load.id, []))
+            if is_unnamed and any(is_named(entry.name, name) for entry in appends.get_entries(load.id)):
+                raise _build_inseparable_error(topic, name, load)
         known = sorted({path.rpartition("/")[2] for load in loads for path in load.files})
         # The name of a file that was loaded is no misspelling, and a similar one is probably that of a good file.
         was_loaded = any(is_named(entry.name, name) or is_named(name, entry.name) for entry in appends.entries)
@@ -193,18 +197,28 @@ def _match_files(topic: str, appends: Appends, loads: Sequence[Load], name: str)
             fix="Give more of the path.",
         )
     _require_one_load(topic, appends, [load for load, _ in matches], name)
-    for load, _ in matches:
+    for load, file in matches:
         rows = appends.batches.get(load.id, [])
         is_empty_dump = not rows and not load.reverted
-        lacks_ranges = any(not row.file_ranges or row.file_ranges[-1].end < row.end for row in rows)
+        lacks_ranges = any(_may_lack(row, file) for row in rows)
         if len(load.files) > 1 and (is_empty_dump or lacks_ranges):
-            raise InvalidRequest(
-                f"{topic}: {name} is one of {len(load.files):,} files in the load {load.id[:SHORT_ID_LENGTH]}, which"
-                " does not record the file of each record.",
-                effect="Nothing was changed.",
-                fix="Revert the entire load by its id.",
-            )
+            raise _build_inseparable_error(topic, name, load)
     return list(matches)
+
+
+def _may_lack(row: BatchRow, file: str) -> bool:
+    """Return whether a file may have records in a batch beyond the files that the batch's row names."""
+    ranges = row.file_ranges
+    return not ranges or (ranges[-1].end < row.end and all(part.file != file for part in ranges))
+
+
+def _build_inseparable_error(topic: str, name: str, load: Load) -> InvalidRequest:
+    return InvalidRequest(
+        f"{topic}: {name} is one of the files in the load {load.id[:SHORT_ID_LENGTH]}, which does not record the"
+        " file of each record.",
+        effect="Nothing was changed.",
+        fix="Revert the entire load by its id.",
+    )
 
 
 def is_named(path: str, name: str) -> bool:

@@ -21,6 +21,7 @@ from lakelog.errors import InvalidRequest, LakelogError, NotFound, TopicNotFound
 from lakelog.latest import derived_views, fresh, history, views
 from lakelog.model.point_in_time import At
 from lakelog.model.queries import classify_statement
+from lakelog.model.sql_tokens import escape_variables
 from lakelog.model.topic_log import TopicLog
 from lakelog.snapshots import time_travel
 from lakelog.storage import own_session, session_conf
@@ -60,7 +61,7 @@ def run_query(context: LakeContext, query: str, *, at: At, engine: str) -> DataF
         return run_query(context, f"DESCRIBE `{view}`", at=at, engine=engine).select("col_name")
     with own_session.run_operation(context.session):
         pinned = pin_query(context, sql_metadata.name_stored_tables(context, query), at, engine)
-        pinned = pinned._replace(text=validate_query(get_user_session(context.spark), pinned.text))
+        pinned = pinned._replace(text=validate_query(get_user_session(context.spark), escape_variables(pinned.text)))
         return views.retry_with_computed_views(partial(_query_spark, context, pinned, at))
 
 
