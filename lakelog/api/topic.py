@@ -40,7 +40,7 @@ from lakelog.compaction.roll import roll
 from lakelog.errors import InvalidRequest, build_needs_spark_error
 from lakelog.ingest.identity import InputIdentity
 from lakelog.ingest.inputs.opening import FileOptions
-from lakelog.ingest.options import DEFAULT_DELIMITER, DEFAULT_ENCODING, select_file_options
+from lakelog.ingest.options import select_file_options
 from lakelog.latest.bootstrap import Bootstrap
 from lakelog.latest.native_scan import METADATA_COLUMNS
 from lakelog.log import loads, read, validate_position
@@ -340,9 +340,11 @@ class Topic(Discoverable):
         source: Any,
         *,
         format: str | None = None,
-        delimiter: str = DEFAULT_DELIMITER,
-        encoding: str = DEFAULT_ENCODING,
+        delimiter: str | None = None,
+        encoding: str | None = None,
         null: str | None = None,
+        quote: str | None = None,
+        escapes: str | None = None,
         skip_lines: int | None = None,
         columns: str | Sequence[str] | None = None,
         record_path: str | None = None,
@@ -396,9 +398,11 @@ class Topic(Discoverable):
             source: The records, in one of the forms above.
             format: ``ndjson``, ``csv`` or ``parquet``. By default, the file's extension decides.
             delimiter: The CSV delimiter. It is detected unless you pass one.
-            encoding: The CSV encoding, such as ``cp1252``. By default, that of the byte order mark, or UTF-8.
+            encoding: The encoding of CSV without a byte order mark, such as ``cp1252``. By default, UTF-8.
             null: The unquoted CSV text that means NULL. By default an empty field is NULL and ``""`` is an empty
                 string, but an empty field is not accepted as the whole value unless the row is flagged as a delete.
+            quote: ``"none"`` if double quotes in CSV are text, or ``"double"`` if they enclose fields.
+            escapes: ``"backslash"`` if CSV has escapes as in PostgreSQL's text format, or else ``"none"``.
             skip_lines: The number of lines above the CSV header. By default, it is detected.
             columns: The column names of CSV files that have no header, as a list or separated by commas.
             record_path: The array of records inside a JSON object, such as ``data`` or ``result.items``.
@@ -453,9 +457,8 @@ class Topic(Discoverable):
             "ignore_nulls": ignore_nulls,
         }
         if self._context.session is None:
-            defaults = {"delimiter": DEFAULT_DELIMITER, "encoding": DEFAULT_ENCODING}
             for name, value in (file_options | mapping_options).items():
-                if value is not False and value != defaults.get(name):
+                if value is not False and value is not None:
                     self._require_session(f"append with {name}=")
             return self._native.writer.append(source, AppendOptions(expected_offset, token, epoch, problems))
         mapping = RowMapping.of(**mapping_options)
@@ -530,9 +533,11 @@ class Topic(Discoverable):
         source: str | Sequence[str],
         *,
         format: str | None = None,
-        delimiter: str = DEFAULT_DELIMITER,
-        encoding: str = DEFAULT_ENCODING,
+        delimiter: str | None = None,
+        encoding: str | None = None,
         null: str | None = None,
+        quote: str | None = None,
+        escapes: str | None = None,
         skip_lines: int | None = None,
         columns: str | Sequence[str] | None = None,
         record_path: str | None = None,
@@ -559,8 +564,10 @@ class Topic(Discoverable):
             source: A path or a list of paths.
             format: ``ndjson``, ``csv`` or ``parquet``. By default, the file's extension decides.
             delimiter: The CSV delimiter. It is detected unless you pass one.
-            encoding: The CSV encoding, such as ``cp1252``. By default, that of the byte order mark, or UTF-8.
+            encoding: The encoding of CSV without a byte order mark, such as ``cp1252``. By default, UTF-8.
             null: The unquoted CSV text that means NULL, as in `append`.
+            quote: ``"none"`` if double quotes in CSV are text, or ``"double"`` if they enclose fields.
+            escapes: ``"backslash"`` if CSV has escapes as in PostgreSQL's text format, or else ``"none"``.
             skip_lines: The number of lines above the CSV header. By default, it is detected.
             columns: The column names of CSV files that have no header, as a list or separated by commas.
             record_path: The array of records inside a JSON object, such as ``data`` or ``result.items``.

@@ -11,6 +11,7 @@ import typer
 
 from lakelog.cli.console import output
 from lakelog.cli.console.context import CommandContext
+from lakelog.setup.guesses import Doubt
 from lakelog.setup.init import NONE, Choices
 from lakelog.setup.topic_setup import Dialog, SetupRequest, format_columns
 from lakelog.sources.sample import Sample
@@ -29,6 +30,10 @@ class TerminalDialog(Dialog):
         self._call = call
 
     def inform(self, text: str) -> None:
+        """Print a message."""
+        output.print_message(text)
+
+    def report(self, text: str) -> None:
         """Print a message."""
         output.print_message(text)
 
@@ -60,8 +65,10 @@ class TerminalDialog(Dialog):
         """Show a spinner."""
         return output.show_spinner(text)
 
-    def ask(self, request: SetupRequest, sample: Sample, proposals: Mapping[str, Any]) -> Choices | None:
-        """Prompt for each open choice, with its proposal as the default."""
+    def ask(
+        self, request: SetupRequest, sample: Sample, proposals: Mapping[str, Any], doubts: Mapping[str, Doubt]
+    ) -> Choices | None:
+        """Prompt for each open choice, with its proposal as the default. A choice with a doubt has no default."""
         if not self._call.will_prompt:
             return None
         given = request.choices
@@ -69,6 +76,8 @@ class TerminalDialog(Dialog):
         unsettled = [name for name in QUESTIONS if (needs_key if name == "key_columns" else vars(given)[name] is None)]
         if unsettled:
             self.inform(f"Columns: {format_columns(sample)}")
-        defaults = {"order_by": NONE, "delete_when": NONE, **proposals}
+        defaults = {"order_by": NONE, "delete_when": NONE, **proposals, **dict.fromkeys(doubts)}
+        for doubt in doubts.values():
+            self.inform(f"{doubt.reason} Candidates: {'; '.join(doubt.candidates)}")
         answers = {name: typer.prompt(QUESTIONS[name], default=defaults.get(name), err=True) for name in unsettled}
         return replace(given, **answers)

@@ -20,14 +20,6 @@ CURRENCY_SYMBOL = r"[^\d\s.,()+\u2212-]+\.?"
 SAMPLE = 'key,"value"\n'
 
 
-class Default(str):
-    """A default that detection may override. The same text, passed by the user, is binding."""
-
-
-DEFAULT_DELIMITER: str = Default(",")
-DEFAULT_ENCODING: str = Default("utf-8")
-
-
 def format_option(name: str, value: object) -> str:
     """Format an option for a message, as a Python argument or as a command-line flag."""
     flag = f"--{name.replace('_', '-')}"
@@ -100,11 +92,11 @@ def parse_columns(columns: object) -> tuple[str, ...] | None:
 class CsvOptions:
     """CSV reader options. ``null`` is the unquoted text for NULL; None means an empty field, where that is safe."""
 
-    delimiter: str = option(
-        DEFAULT_DELIMITER, "CSV delimiter, for example ';' or '\\t' (tab). Default: detected.", metavar="CHAR"
+    delimiter: str | None = option(
+        None, "CSV delimiter, for example ';' or '\\t' (tab). Default: detected.", metavar="CHAR"
     )
-    encoding: str = option(
-        DEFAULT_ENCODING, "CSV encoding, for example cp1252. Default: by byte order mark, or utf-8.", metavar="NAME"
+    encoding: str | None = option(
+        None, "The encoding of CSV files without a byte order mark, such as cp1252. Default: utf-8.", metavar="NAME"
     )
     null: str | None = option(
         None,
@@ -122,6 +114,19 @@ class CsvOptions:
         metavar="NAMES",
         toml=(NonEmpty, list),
     )
+    quote: str | None = option(
+        None,
+        "Whether double quotes enclose CSV fields, or are text. Default: double, with a stop if that merges rows.",
+        metavar="double|none",
+        choices=("double", "none"),
+    )
+    escapes: str | None = option(
+        None,
+        "Whether a backslash in CSV starts an escape, as in PostgreSQL's text format. Default: none, with a stop if a"
+        " value looks escaped.",
+        metavar="backslash|none",
+        choices=("backslash", "none"),
+    )
 
     def __post_init__(self) -> None:
         object.__setattr__(self, "columns", parse_columns(self.columns))
@@ -130,7 +135,14 @@ class CsvOptions:
         """Raise `InvalidRequest` if an option is invalid."""
         from lakelog.ingest.files.detection import choose_codec
 
-        if not isinstance(self.delimiter, str) or len(self.delimiter) != 1 or self.delimiter in '"\r\n':
+        for name in ("quote", "escapes"):
+            choices = FILE_OPTIONS[name].choices
+            if getattr(self, name) not in (None, *choices):
+                raise InvalidRequest(f"{format_option(name, getattr(self, name))}: must be {' or '.join(choices)}.")
+        if self.delimiter == "\\" and self.escapes == "backslash":
+            raise InvalidRequest(f"{format_option('escapes', self.escapes)}: the backslash is the delimiter.")
+        is_character = isinstance(self.delimiter, str) and len(self.delimiter) == 1 and self.delimiter not in '"\r\n'
+        if self.delimiter is not None and not is_character:
             raise InvalidRequest(
                 f"{format_option('delimiter', self.delimiter)}: must be one character other than a quote or a line"
                 " break, for example ';'."
@@ -141,6 +153,8 @@ class CsvOptions:
             raise InvalidRequest(
                 f"{format_option('skip_lines', self.skip_lines)}: must be the number of lines above the header."
             )
+        if self.encoding is None:
+            return
         try:
             # Decode as the reader does, which rejects codecs that are not for text or are not incremental.
             encoded = SAMPLE.encode(self.encoding)

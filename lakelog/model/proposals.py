@@ -1,24 +1,36 @@
-"""Propose the key, the ordering column and the delete condition of a topic from sample rows. No I/O."""
+"""Propose the key and the ordering column of a topic from sample rows, and tell what names suggest. No I/O."""
 
 from __future__ import annotations
 
-import itertools
 import re
 from collections.abc import Collection, Mapping, Sequence
-from typing import Any, NamedTuple
-
-from lakelog.model.names import quote_identifier
+from typing import Any
 
 Rows = Sequence[Mapping[str, Any]]
-# The patterns match names in the form of `_split_words`. Earlier ones take precedence.
+# The patterns match names in the form of `split_words`. Earlier ones take precedence.
 KEY_NAME = re.compile(r"(.*_)?(id|uuid|guid|key|sku|code|no|nr|number)")
+TIME_TYPES = ("timestamp", "date")
+INTEGER_TYPES = ("bigint", "int", "smallint", "tinyint")
+KEY_TYPES = (*INTEGER_TYPES, "string", "decimal")
+CHANGED = "(updated?|modified|modification|changed|commit)"
+VERSION = "(version|revision|rev|seq|sequence|lsn|scn)(_(no|num|number))?"
+# The pattern, the types, and whether the name speaks of the row itself. password_changed_at does not.
 ORDER_NAMES = (
-    re.compile(r"(.*_)?(updated?|modified|changed|modstamp|commit)(_.*)?"),
-    re.compile(r"(.*_)?(version|revision|rev|seq|sequence|lsn|scn)(_(no|num|number))?"),
-    re.compile(r"(event_)?(ts|ts_ms|time|timestamp)|as_of"),
+    (re.compile(r"(.*_)?modstamp"), TIME_TYPES, True),
+    (
+        re.compile(rf"((last|date|time|row|record|sys)_)*{CHANGED}(_(at|on|date|time|ts|timestamp|dt|utc|ms))*"),
+        TIME_TYPES,
+        True,
+    ),
+    (re.compile(rf"((row|record|sys_change|change)_)?{VERSION}"), INTEGER_TYPES, True),
+    (re.compile(rf"(.*_)?{CHANGED}(_.*)?"), TIME_TYPES, False),
+    (re.compile(rf"(.*_)?{VERSION}"), INTEGER_TYPES, False),
+    (re.compile(r"(event_)?(ts|ts_ms|time|timestamp)|as_of"), TIME_TYPES, True),
 )
-OPERATION_NAME = re.compile(r"(cdc_|change_)?(op|operation|action)(_type|_code)?|change_type")
-DELETED_NAME = re.compile(r"(.*_)?(deleted|removed)(_at|_on|_date|_time|_flag)?")
+# When a loader has read the row, which orders the rows if nothing of their own does.
+LOADED_NAME = re.compile(r".*_(extracted|emitted|synced)(_at)?")
+# The words at which a name without separators and in one case, such as ISDELETED, is split.
+JOINED_WORDS = re.compile(r"(deleted|delete|removed|modstamp|modified|updated|changed|version)")
 MONEY_NAME = re.compile(
     r"(^|_)(amount|amt|balance|cost|discount|eur|fee|gbp|payment|price|rate|revenue|salary|tax|total|usd)s?(_|$)"
 )
@@ -27,19 +39,6 @@ LABEL_NAME = re.compile(
     r"|ip_address|account|ref)"
 )
 TIME_NAME = re.compile(r"(^|_)(date|datum|day|time|timestamp|created|updated|modified|changed)(_|$)|_(at|on)$")
-DELETE_WORDS = ("d", "del", "delete", "deleted", "remove", "removed")
-TRUE_WORDS = ("1", "t", "true", "y", "yes")
-FALSE_WORDS = ("0", "f", "false", "n", "no")
-TIME_TYPES = ("timestamp", "date")
-INTEGER_TYPES = ("bigint", "int", "smallint", "tinyint")
-
-
-class DeleteMarker(NamedTuple):
-    """A column that marks deletes, the SQL condition on it, and the texts in the sample that mean a delete."""
-
-    column: str
-    condition: str
-    words: tuple[str, ...] = ()
 
 
 def propose_key(topic: str, types: Mapping[str, str], rows: Rows) -> list[str]:
@@ -47,107 +46,114 @@ def propose_key(topic: str, types: Mapping[str, str], rows: Rows) -> list[str]:
 
     A change feed repeats its keys, so uniqueness proves nothing. The name decides, and then the number of values.
     """
-    candidates = [
-        name
-        for name, type_name in types.items()
-        if type_name.startswith((*INTEGER_TYPES, "string", "decimal"))
-        and is_key_name(name)
-        and all(row.get(name) not in (None, "") for row in rows)
-    ]
-    own_names = ("id", "key", f"{topic}_id", f"{topic.removesuffix('s')}_id")
-
-    def rank(name: str) -> tuple[bool, int]:
-        return _split_words(name) in own_names, len({row[name] for row in rows})
-
-    return [max(candidates, key=rank)] if candidates else []
+    named = [name for name in types if types[name].startswith(KEY_TYPES) and _may_be_key(topic, name)]
+    own = [name for name in named if _is_own_name(topic, name)]
+    # If the table's own id is empty in some rows, those are not rows of that table, and no other column stands in.
+    candidates = [name for name in own or named if all(row.get(name) not in (None, "") for row in rows)]
+    return [max(candidates, key=lambda name: _count_values(rows, name))] if candidates else []
 
 
-def propose_order(types: Mapping[str, str], keys: Collection[str]) -> list[str]:
-    """Return the column that most likely says which change of a row is the newest, or none."""
-    for pattern, kinds in zip(ORDER_NAMES, (TIME_TYPES, INTEGER_TYPES, TIME_TYPES), strict=True):
-        # A time can also be a count from 1970, but updated_by is no time.
-        for name, type_name in types.items():
-            words = _split_words(name)
-            is_count = type_name in INTEGER_TYPES and re.search(r"(^|_)(at|ts|ms|time|timestamp)$", words)
-            if name not in keys and pattern.fullmatch(words) and (type_name.startswith(kinds) or is_count):
-                return [name]
-    return []
-
-
-def propose_deletes(types: Mapping[str, str], rows: Rows) -> DeleteMarker | None:
-    """Return the column and condition that most likely mark a row as deleted, or None."""
-    for name, type_name in types.items():
-        words = _split_words(name)
-        if not (OPERATION_NAME.fullmatch(words) or DELETED_NAME.fullmatch(words)):
+def list_key_rivals(topic: str, key: str, types: Mapping[str, str], rows: Rows) -> list[str]:
+    """List the other keys that the sample supports as well as a proposed one, each as the value of an option."""
+    is_own = _is_own_name(topic, key)
+    size = _count_values(rows, key)
+    names = list(types)
+    rivals = []
+    for position, name in enumerate(names):
+        if (
+            name == key
+            or not types[name].startswith(KEY_TYPES)
+            or (is_loader_column(name) and not _is_own_name(topic, name))
+        ):
             continue
-        column = name if re.fullmatch(r"[A-Za-z_]\w*", name, re.ASCII) else quote_identifier(name)
-        texts = sorted({str(row[name]) for row in rows if row.get(name) not in (None, "")})
-        if OPERATION_NAME.fullmatch(words) and type_name == "string":
-            deletes = [text for text in texts if text.lower() in DELETE_WORDS] or _guess_delete_word(texts)
-            if deletes:
-                return _match_words(name, column, deletes)
-        elif DELETED_NAME.fullmatch(words):
-            if type_name == "boolean":
-                return DeleteMarker(name, column)
-            if type_name.startswith(TIME_TYPES) or re.search("_(at|on|date|time)$|^date_", words):
-                # Some exports quote every field, and so write an empty string for NULL.
-                has_empty = any(row.get(name) == "" for row in rows)
-                return DeleteMarker(name, f"{column} != ''" if has_empty else f"{column} IS NOT NULL")
-            if type_name in INTEGER_TYPES:
-                return DeleteMarker(name, f"{column} = 1")
-            if deletes := [text for text in texts if text.lower() in TRUE_WORDS]:
-                return _match_words(name, column, deletes)
-            if all(text.lower() in FALSE_WORDS for text in texts):
-                # A first export often has no delete yet. As a condition, text is true in all its usual spellings.
-                return DeleteMarker(name, column)
-    return None
+        count = _count_values(rows, name)
+        if is_key_name(name) and _numbers_lines(rows, key, name):
+            rivals.append(f"{key},{name}")
+        elif is_own:
+            if _is_own_name(topic, name) and count != size:
+                rivals.append(name)
+        elif is_key_name(name) and (count >= size or position == 0 and count > 1):
+            rivals.append(name if count >= size else f"{name},{key}")
+        elif position < names.index(key) and count > size:
+            rivals.append(name)
+    return rivals
+
+
+def _numbers_lines(rows: Rows, key: str, name: str) -> bool:
+    """Return whether a column tells apart all rows of several keys with values that recur, as line numbers do."""
+    groups: dict[str, list[str]] = {}
+    for row in rows:
+        groups.setdefault(str(row.get(key)), []).append(str(row.get(name)))
+    repeated = [values for values in groups.values() if len(values) > 1]
+    if len(repeated) < 2 or any(len(set(values)) < len(values) for values in repeated):
+        return False
+    return len(set().union(*repeated)) < sum(map(len, repeated))
+
+
+def _count_values(rows: Rows, name: str) -> int:
+    return len({str(row.get(name)) for row in rows})
+
+
+def _may_be_key(topic: str, name: str) -> bool:
+    return _is_own_name(topic, name) or (is_key_name(name) and not is_loader_column(name))
+
+
+def _is_own_name(topic: str, name: str) -> bool:
+    """Return whether a column is called id or key, alone or after the topic's name."""
+    table = split_words(topic).replace("_", "")
+    subjects = ("", table, table.removesuffix("s"), table.removesuffix("es"), re.sub("ies$", "y", table))
+    return split_words(name).replace("_", "") in ("key", *(f"{subject}id" for subject in subjects))
+
+
+def list_order_candidates(types: Mapping[str, str], keys: Collection[str]) -> list[str]:
+    """List the columns that most likely say which change of a row is the newest. Several are equally likely."""
+    for pattern, kinds, is_own in ORDER_NAMES:
+        names = [name for name in types if name not in keys and _fits_order(name, types[name], pattern, kinds)]
+        of_loader = [name for name in names if is_loader_column(name)]
+        if names and is_own:
+            return [min(names, key=lambda name: types[name] == "date")]
+        if names:
+            return of_loader[:1] or names
+    loaded = [
+        name for name in types if is_loader_column(name) and _fits_order(name, types[name], LOADED_NAME, TIME_TYPES)
+    ]
+    return loaded[:1]
+
+
+def _fits_order(name: str, type_name: str, pattern: re.Pattern[str], kinds: tuple[str, ...]) -> bool:
+    words = split_words(name)
+    # A time can also be a count from 1970, but updated_by is no time.
+    is_count = type_name in INTEGER_TYPES and re.search(r"(^|_)(at|ts|ms|time|timestamp)$", words) is not None
+    return pattern.fullmatch(words) is not None and (type_name.startswith(kinds) or is_count)
+
+
+def is_loader_column(name: str) -> bool:
+    """Return whether a tool has added a column to the rows, as with ``_airbyte_raw_id`` or ``METADATA$ROW_ID``."""
+    return "$" in name[1:-1] or (name.startswith("_") and name != "_id")
 
 
 def is_key_name(name: str) -> bool:
     """Return whether a column's name suggests that it identifies something."""
-    return KEY_NAME.fullmatch(_split_words(name)) is not None
+    return KEY_NAME.fullmatch(split_words(name)) is not None
 
 
 def is_label_name(name: str) -> bool:
     """Return whether a column's name suggests identifiers or lists, whose punctuation is part of their value."""
-    return is_key_name(name) or LABEL_NAME.fullmatch(_split_words(name)) is not None
+    return is_key_name(name) or LABEL_NAME.fullmatch(split_words(name)) is not None
 
 
 def is_time_name(name: str) -> bool:
     """Return whether a column's name suggests dates or times."""
-    return TIME_NAME.search(_split_words(name)) is not None
+    return TIME_NAME.search(split_words(name)) is not None
 
 
 def is_money(name: str) -> bool:
     """Return whether a column's name suggests money, which must never be rounded."""
-    return MONEY_NAME.search(_split_words(name)) is not None
+    return MONEY_NAME.search(split_words(name)) is not None
 
 
-def list_delete_words(name: str, condition: str) -> list[str]:
-    """List the lowercase texts that usually mean a delete in the only column that a delete condition reads."""
-    words = _split_words(name)
-    if OPERATION_NAME.fullmatch(words):
-        return list(DELETE_WORDS)
-    if DELETED_NAME.fullmatch(words):
-        return list(TRUE_WORDS)
-    return [word for word in DELETE_WORDS if f"'{word}'" in condition.lower().replace('"', "'")]
-
-
-def _guess_delete_word(texts: Collection[str]) -> list[str]:
-    """Derive the word for a delete from those for inserts and updates. A first export often has no delete yet."""
-    for text, (others, delete) in itertools.product(
-        texts, ((("i", "c", "r", "u"), "d"), (("insert", "create", "update", "upsert"), "delete"))
-    ):
-        if text.lower() in others:
-            return [delete.upper() if text.isupper() else delete.title() if text.istitle() else delete]
-    return []
-
-
-def _match_words(name: str, column: str, words: Sequence[str]) -> DeleteMarker:
-    literals = ", ".join(f"'{word}'" for word in words)
-    return DeleteMarker(name, f"{column} = {literals}" if len(words) == 1 else f"{column} IN ({literals})", (*words,))
-
-
-def _split_words(name: str) -> str:
-    """Turn ``OrderID``, ``Order Id`` and ``_order_id`` into ``order_id``."""
+def split_words(name: str) -> str:
+    """Turn ``OrderID``, ``Order Id`` and ``_order_id`` into ``order_id``, and ``ISDELETED`` into ``is_deleted``."""
+    if name.isalpha() and (name.isupper() or name.islower()):
+        name = JOINED_WORDS.sub(r"_\1_", name.lower())
     return re.sub(r"[\W_]+", "_", re.sub(r"(?<=[a-z0-9])(?=[A-Z])", "_", name)).strip("_").lower()

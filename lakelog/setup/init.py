@@ -13,8 +13,9 @@ from lakelog.ingest.inputs.drift import drop_untyped
 from lakelog.ingest.inputs.inference import split_schema
 from lakelog.ingest.inputs.mapping import apply_mapping
 from lakelog.ingest.messages.kafka import DerivedTopic
-from lakelog.model import proposals, soft_deletes
+from lakelog.model import soft_deletes
 from lakelog.model.config import AUTO_VECTORS, INFERRED, did_you_mean
+from lakelog.model.delete_signs import find_markers
 from lakelog.model.hints import command_hint, name_invocation, name_option, spell_option, spell_options
 from lakelog.model.input_settings import ALL_COLUMNS, ALLOWED_HAZARDS, EXCEPT, HAZARD_POLICY, PADDED_KEY
 from lakelog.model.mapping import MAPPING_OPTIONS, RowMapping, find_references
@@ -22,12 +23,13 @@ from lakelog.model.records import FLAT_FIELDS, UNUSED_FIELD, Types
 from lakelog.model.text import get_hinted_topic
 from lakelog.model.topic_defaults import choose_for_init
 from lakelog.model.transform import INPUT_TYPES
-from lakelog.model.widening import build_struct
+from lakelog.model.widening import MAX_PRECISION, build_struct
 from lakelog.publishing.target import SETTING, is_enabled
 from lakelog.setup import sample_checks
 from lakelog.sources.files.options import FOLDER_OPTIONS
 from lakelog.sources.sample import Additions, Chosen, Sample, Sampler
 from lakelog.storage import frames, tables
+from lakelog.storage.change_feed import FEED_COLUMNS
 
 if TYPE_CHECKING:
     from pyspark.sql import SparkSession
@@ -38,8 +40,11 @@ if TYPE_CHECKING:
 NONE = "none"
 KEYWORDS = ("and", "or", "not", "in", "is", "like", "null", "true", "false", NONE)
 PARTS_BY_DATE = "parts_by_date"
-# The options of a source that do not affect how a row is read. Changing one does not make it another topic.
+# The options that a later file can show to be needed, and that a stopped load then asks for.
+TEXT_OPTIONS = ("null", "quote", "escapes")
+# The options of a source that can change without making it another topic.
 ADJUSTABLE = (
+    *TEXT_OPTIONS,
     *(name for name, option in FOLDER_OPTIONS.items() if option.adjustable),
     "options",
     "starting_offsets",
@@ -122,17 +127,6 @@ def impose_types(sample: Sample, columns: StructType, order: Collection[str]) ->
     return replace(sample, schema=build_struct(types), declared=tuple(declared), stated=tuple(stated))
 
 
-def propose(topic: str, sample: Sample, given: Choices) -> Choices:
-    """Return a proposal for each open choice that the sample suggests something for."""
-    types = _list_types(sample)
-    keys = split_names(given.key_columns) or list(sample.key_columns)
-    proposed_keys = [] if keys else proposals.propose_key(topic, types, sample.rows)
-    apparent = types | sample_checks.find_apparent_types(sample)
-    order = [] if given.order_by is not None else proposals.propose_order(apparent, keys or proposed_keys)
-    marker = None if given.delete_when is not None else proposals.propose_deletes(types, sample.rows)
-    return Choices(",".join(proposed_keys) or None, ",".join(order) or None, marker.condition if marker else None)
-
-
 def find_dumps(sampler: Sampler[Any], sample: Sample, choices: Choices) -> str | None:
     """Say why the newest files look like full dumps. None if they do not, or if the choices settle the question."""
     has_deletes = choices.delete_when not in (None, NONE, "")
@@ -148,8 +142,9 @@ def has_unknown_names(sample: Sample, *conditions: str | None) -> bool:
     return any(path[0].lower() not in known for path in find_references(*conditions))
 
 
-def _list_types(sample: Sample) -> dict[str, str]:
-    return {column.name: column.dataType.simpleString() for column in sample.schema}
+def list_types(schema: StructType) -> dict[str, str]:
+    """Return the name of each column's type."""
+    return {column.name: column.dataType.simpleString() for column in schema}
 
 
 def resolve_choices(sample: Sample | DerivedTopic, choices: Choices, source: Mapping[str, Any]) -> Chosen:
@@ -212,6 +207,8 @@ def build_section(
         if ALLOWED_HAZARDS not in defaults and sample_checks.has_fixed_width_keys(sample, chosen.keys):
             settings[ALLOWED_HAZARDS] = PADDED_KEY
         settings[INFERRED] = ",".join(inferred)
+        if chosen.adopted_table is None and is_enabled(defaults.get(SETTING, True)):
+            _reject_reserved_names(types["value"])
     additions = declare()
     content = {
         **types,
@@ -221,6 +218,16 @@ def build_section(
         "partitions": additions.partitions,
     }
     return {name: value for name, value in content.items() if value}, [*warnings, *additions.warnings]
+
+
+def _reject_reserved_names(value: str) -> None:
+    """Reject a column that the published table, which has a change feed of its own, could not have."""
+    if match := re.search(rf"(?:^|, )({'|'.join(FEED_COLUMNS)}) ", value):
+        name = match[1]
+        select = spell_option("select", f"* EXCEPT ({name}), {name} AS {name.removeprefix('_')}")
+        raise InvalidRequest(
+            f"A Delta table cannot have the column {name}.", effect=NOTHING_WRITTEN, fix=f"Rename it, as in {select}."
+        )
 
 
 def _find_columns(sample: Sample, names: Sequence[str], option: str) -> list[str]:
@@ -249,15 +256,16 @@ def _derive_types(
 
     A column that only marks deletes is not part of the table. An empty one is added when its type is known.
     """
-    from pyspark.sql.types import BooleanType, IntegralType, LongType
+    from pyspark.sql.types import BooleanType, DecimalType, IntegralType, LongType
 
     columns = {column.name: column.dataType for column in sample.schema}
     warnings = list(sample.warnings)
     condition = source.get("delete_when", "")
-    marker = proposals.propose_deletes(_list_types(sample), sample.rows)
-    is_marker_read = marker and marker.column.lower() in [path[0].lower() for path in find_references(condition)]
-    if marker and is_marker_read and marker.column not in (*keys, *order):
-        del columns[marker.column]
+    operands = [path[0].lower() for path in find_references(condition)]
+    markers = [one for one in find_markers(list_types(sample.schema), sample.rows) if one.column.lower() in operands]
+    for marker in markers:
+        if marker.column not in (*keys, *order):
+            del columns[marker.column]
     mapping = RowMapping.of(*map(source.get, MAPPING_OPTIONS))
     if flag is not None and flag.is_read_by(condition):
         # The flag of deleted rows takes the place of the source's own.
@@ -279,14 +287,19 @@ def _derive_types(
     warnings += sample_checks.find_mixed_fields(sample, inferred)
     columns = {name: columns[name] for name in columns if name not in awaited}
     # A key cannot be widened later.
-    columns |= {name: LongType() for name in keys if name in inferred and isinstance(columns[name], IntegralType)}
+    for name in set(keys).intersection(inferred):
+        key_type = columns[name]
+        if isinstance(key_type, IntegralType):
+            columns[name] = LongType()
+        elif isinstance(key_type, DecimalType):
+            columns[name] = DecimalType(MAX_PRECISION, key_type.scale)
     if columns.keys() <= set(keys):
         columns[UNUSED_FIELD] = BooleanType()
     types = split_schema(spark, build_struct(columns), keys, stated=sample.stated, comments=sample.comments)
     if mapping.transforms and spark is not None:
         parsed = Types(*(frames.parse_type(spark, types[side], what=side) for side in ("key", "value")))
         _check_mapping(sample, mapping, parsed)
-    if marker and is_marker_read:
+    for marker in markers:
         warnings += sample_checks.find_missed_deletes(marker, condition)
     return types, changing, warnings
 
@@ -327,6 +340,8 @@ def is_same_topic(
 
     # A sample may lack the keys that made the topic's type wider than BIGINT.
     key = re.sub(r"\b(BIG)?INT\b", lambda match: rf"({match[0]}|{WIDE_KEY_TYPES})", re.escape(get_type(section, "key")))
+    # A narrower decimal key is the same choice.
+    key = key.replace(rf"DECIMAL\({MAX_PRECISION},", r"DECIMAL\(\d+,")
     if not re.fullmatch(key, get_type(existing, "key")):
         return False
     if compare_value and any(get_type(existing, side) != get_type(section, side) for side in ("key", "value")):

@@ -14,9 +14,10 @@ from lakelog.ingest.inputs.variants import describe_variants, list_variants
 from lakelog.ingest.staging.row_hazards import TOTAL_LABEL
 from lakelog.ingest.values.scalars import compile_java
 from lakelog.ingest.values.texts import NO_FORMATS, is_number
+from lakelog.model.delete_signs import DeleteMarker
 from lakelog.model.hints import name_invocation, name_option, replace_hint, spell_option, spell_options
 from lakelog.model.names import quote_identifier, quote_literal
-from lakelog.model.proposals import DeleteMarker, is_key_name, is_label_name, is_time_name, propose_order
+from lakelog.model.proposals import is_key_name, is_label_name, is_time_name, list_order_candidates
 from lakelog.model.records import list_nested_types
 from lakelog.model.text import format_count
 
@@ -49,7 +50,9 @@ def find_apparent_types(sample: Sample) -> dict[str, str]:
     """
     types = {}
     for name in sample.schema.names:
-        if name in sample.declared or not any(propose_order({name: kind}, ()) for kind in ("timestamp", "bigint")):
+        if name in sample.declared or not any(
+            list_order_candidates({name: kind}, ()) for kind in ("timestamp", "bigint")
+        ):
             continue
         texts = [text for text in _list_texts(sample, name) if not _is_placeholder(text)]
         is_text = sample.schema[name].dataType.typeName() == "string"
@@ -68,12 +71,19 @@ def _is_unsortable_date(text: str) -> bool:
     return bool(YEAR_LAST.match(text) or (_is_date_like(text) and UNSORTED_TIME.match(text)))
 
 
-def describe_empty_keys(sample: Sample) -> str:
-    """Say why a column that is named like a key was not proposed, if that is because some rows lack a value."""
+def describe_missing_key(sample: Sample) -> str:
+    """Say why no key was proposed, if that is because the files have no rows, no header, or rows without a key."""
+    if sample.file_lengths and not sample.rows:
+        return " The source has a header but no rows, so nothing shows the key or the types. Add a file with rows."
     for name in filter(is_key_name, sample.schema.names):
         count = len(sample.rows) - len(_list_texts(sample, name))
-        if 0 < 2 * count < len(sample.rows):
-            return f" {name} is empty in {format_count(count, 'row')}. Remove any units or totals from the source."
+        if 0 < count < len(sample.rows):
+            return (
+                f" {name} is empty in {format_count(count, 'row')}. Remove any units or totals from the source. To skip"
+                f" such rows, also add {spell_option('where', f'{quote_identifier(name)} IS NOT NULL')}."
+            )
+    if sample.delimiters and any(map(NUMBER_LIKE.fullmatch, sample.schema.names)):
+        return f" If the files have no header, name their columns with {name_option('columns')}."
     return ""
 
 

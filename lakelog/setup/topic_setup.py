@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import logging
 from abc import ABC, abstractmethod
 from collections.abc import Callable, Mapping, Sequence
 from contextlib import AbstractContextManager, nullcontext
@@ -11,6 +12,7 @@ from typing import TYPE_CHECKING, Any, cast
 
 from lakelog.errors import NOTHING_WRITTEN, InvalidRequest
 from lakelog.ingest.inputs.tabular import flatten_type
+from lakelog.ingest.options import ValueFormats
 from lakelog.model import soft_deletes
 from lakelog.model.config import ALL_VECTORS, AUTO_VECTORS, HISTORY_COLUMNS
 from lakelog.model.hints import name_invocation, name_option, replace_hint, spell_option, spell_options
@@ -19,11 +21,12 @@ from lakelog.model.records import format_ddl
 from lakelog.model.toml_tables import flatten_table
 from lakelog.model.transform import INPUT_TYPES
 from lakelog.model.widening import build_struct
-from lakelog.setup import history_setup, init, source_flag
+from lakelog.setup import guesses, history_setup, init, source_flag
 from lakelog.setup.init import NONE, Choices
 from lakelog.setup.map_columns import propose_maps
 from lakelog.setup.mapped_sample import map_sample
-from lakelog.setup.sample_checks import describe_empty_keys
+from lakelog.setup.sample_checks import describe_missing_key
+from lakelog.setup.sample_outcome import describe_outcome
 from lakelog.setup.transformed_sample import transform_sample
 from lakelog.setup.value_formats import select_formats, settle_formats
 from lakelog.sources.configured import parse_source
@@ -115,6 +118,10 @@ class Dialog(ABC):
     def inform(self, text: str) -> None:
         """Show a choice that was made for the user."""
 
+    def report(self, text: str) -> None:
+        """Show a fact that needs no attention."""
+        logging.getLogger("lakelog").info(text)
+
     @abstractmethod
     def warn(self, text: str) -> None:
         """Show a doubt about the source."""
@@ -123,7 +130,9 @@ class Dialog(ABC):
     def confirm_deletion(self, text: str) -> None:
         """Announce what will be deleted, and raise an error if the user declines."""
 
-    def ask(self, request: SetupRequest, sample: Sample, proposals: Mapping[str, Any]) -> Choices | None:
+    def ask(
+        self, request: SetupRequest, sample: Sample, proposals: Mapping[str, Any], doubts: Mapping[str, guesses.Doubt]
+    ) -> Choices | None:
         """Let the user settle the open choices, or return None if nobody can answer."""
         return None
 
@@ -159,7 +168,7 @@ def derive_section(
         return request.source.create_sampler(request.topic, start_spark)
 
     keys = _list_input_keys(request)
-    settled = set(request.source_table)
+    settled = {*request.source_table, *(init.TEXT_OPTIONS if request.keeps_formats else ())}
     while proposal := open_sampler(request).propose_reading(keys, settled):
         request = _propose_option(request, dialog, proposal)
         settled.add(proposal.name)
@@ -176,6 +185,11 @@ def derive_section(
         on_transformed(sample)
         request = replace(request, source_table={**request.source_table, **added})
 
+    may_select = request.adopted is None and not source.mapping.select
+    if may_select and isinstance(sample, Sample) and (proposal := guesses.propose_select(sample)):
+        request = _propose_option(request, dialog, proposal)
+        source = request.source
+
     def shape(sample: Sample | DerivedTopic) -> Sample | DerivedTopic:
         mapped = map_sample(start_spark, sample, source.mapping)
         if request.types:
@@ -186,24 +200,31 @@ def derive_section(
 
     unmapped = sample
     sample = shape(unmapped)
+    has_guesses = False
+    is_key_guessed = False
     needs_spark = sampler.NEEDS_SPARK or not request.dry_run
     if isinstance(sample, Sample) and isinstance(unmapped, Sample):
         formats = settle_formats(sample, request.source_table, dialog, keys=keys, may_add=not request.keeps_formats)
         is_unaccepted = formats.proposed and not (request.accept or request.dry_run)
-        if is_unaccepted and not _list_proposals(request, sample, unmapped):
+        if is_unaccepted and not _guess(request, sample, unmapped).proposed:
             # A command that has made every other choice is not stopped.
             formats = settle_formats(sample, request.source_table, dialog, keys=keys, may_add=False)
+        if formats.stop is not None and not request.keeps_formats:
+            raise formats.stop
         unmapped = formats.apply(unmapped, request.source_table)
         request = replace(request, source_table=formats.source)
         sample = _settle_maps(dialog, cast(Sample, shape(unmapped)))
-        choices = _settle_choices(request, dialog, open_sampler(request), sample, unmapped, formats.proposed)
+        choices, accepted = _settle_choices(request, dialog, open_sampler(request), sample, unmapped, formats.proposed)
+        has_guesses = bool(accepted)
+        is_key_guessed = "key_columns" in accepted
         request = replace(request, choices=choices)
         if proposal := open_sampler(request).propose_loading(init.split_names(choices.key_columns)):
             request = _propose_option(request, dialog, proposal, may_stop=False)
         needs_spark |= init.has_unknown_names(sample, choices.delete_when, request.source_table.get("where"))
     spark = start_spark() if needs_spark else None
     chosen = init.resolve_choices(sample, request.choices, request.source_table)
-    chosen = replace(chosen, adopted_table=request.adopted.table if request.adopted else None)
+    adopted_table = request.adopted.table if request.adopted else None
+    chosen = replace(chosen, adopted_table=adopted_table, is_key_guessed=is_key_guessed)
 
     def declare() -> Additions:
         additions = open_sampler(replace(request, source_table=chosen.source_table)).declare(sample, chosen)
@@ -219,6 +240,12 @@ def derive_section(
     if flag is not None and flag.is_read_by(chosen.source_table.get("delete_when")) and request.adopted is None:
         of_flag = _settle_flag(request, flag, chosen, (sample, unmapped), start_spark, defaults)
         request = replace(request, settings={**request.settings, **of_flag})
+    if isinstance(sample, Sample) and isinstance(unmapped, Sample):
+        markers = guesses.list_markers(request.topic, unmapped, source.mapping)
+        value_formats = ValueFormats(**select_formats(request.source_table))
+        if outcome := describe_outcome(sample, unmapped, chosen, markers, value_formats):
+            show = dialog.inform if has_guesses else dialog.report
+            show(outcome)
     for warning in warnings:
         dialog.warn(warning)
     if request.deletion_vectors:
@@ -290,7 +317,7 @@ def recall_section(request: SetupRequest, existing: Mapping[str, Any]) -> SetupR
     source = next(iter(existing.get("sources", ())), None)
     settled = {}
     if isinstance(source, Mapping) and "directory" in request.source_table:
-        settled = select_formats(source)
+        settled = select_formats(source) | {name: source[name] for name in init.TEXT_OPTIONS if name in source}
         if request.choices.sync and init.PARTS_BY_DATE in source:
             settled[init.PARTS_BY_DATE] = source[init.PARTS_BY_DATE]
     source_table = {**settled, **request.source_table}
@@ -354,10 +381,12 @@ def _propose_option(
     alternative = proposal.alternative
     answer = dialog.offer(f"{reason} Use {option}?")
     if answer is False:
-        return request
+        declined = {} if proposal.declined is None else {proposal.name: proposal.declined}
+        return replace(request, source_table={**request.source_table, **declined})
     if answer is None:
-        if not (request.accept or request.dry_run):
-            fix = f"Add {option} to {name_invocation()}, or {spell_option('yes')} to accept it. {alternative}"
+        if not (proposal.is_proven and (request.accept or request.dry_run)):
+            accepting = f", or {spell_option('yes')} to accept it" if proposal.is_proven else ""
+            fix = f"Add {option} to {name_invocation()}{accepting}. {alternative}"
             if may_stop:
                 raise InvalidRequest(reason, effect=NOTHING_WRITTEN, fix=fix, proposed={proposal.name: proposal.value})
             dialog.warn(f"{reason} Add {option} to {name_invocation()}, and repeat it before a run. {alternative}")
@@ -366,16 +395,14 @@ def _propose_option(
     return replace(request, source_table={**request.source_table, proposal.name: proposal.value})
 
 
-def _list_proposals(request: SetupRequest, sample: Sample, unmapped: Sample) -> dict[str, Any]:
-    proposed = init.propose(request.topic, sample, request.choices)
-    if proposed.order_by and request.adopted is not None:
-        # The time at which a job has read an event says nothing about the event.
-        volatile = request.source.mapping.trace_volatile(unmapped.find_volatile())
-        stable = build_struct({field.name: field.dataType for field in sample.schema if field.name not in volatile})
-        proposed = init.propose(request.topic, replace(sample, schema=stable), request.choices)
-    if request.source.mapping.select and not request.source.mapping.preset:
-        proposed = replace(proposed, delete_when=init.propose(request.topic, unmapped, request.choices).delete_when)
-    return {name: text for name, text in vars(proposed).items() if text is not None}
+def _guess(request: SetupRequest, sample: Sample, unmapped: Sample) -> guesses.Guesses:
+    mapping = request.source.mapping
+    found = guesses.guess_choices(request.topic, sample, unmapped, mapping, request.choices)
+    if request.adopted is None or "order_by" not in {*found.proposed, *found.doubts}:
+        return found
+    # The time at which a job has read an event says nothing about the event.
+    volatile = mapping.trace_volatile(unmapped.find_volatile())
+    return guesses.guess_choices(request.topic, sample, unmapped, mapping, request.choices, volatile=volatile)
 
 
 def _settle_choices(
@@ -385,26 +412,30 @@ def _settle_choices(
     sample: Sample,
     unmapped: Sample,
     formats: Mapping[str, Any],
-) -> Choices:
-    """Settle the open choices by asking, or else by accepting the proposals. Nothing is guessed silently.
+) -> tuple[Choices, Mapping[str, Any]]:
+    """Settle the open choices by asking, or else by accepting the proposals. Also return what was accepted unasked.
 
     The delete condition reads the columns of ``unmapped``, the sample before ``select``. The proposed ``formats`` are
     accepted together with the choices.
     """
     given = request.choices
-    proposals = _list_proposals(request, sample, unmapped)
+    guessed = _guess(request, sample, unmapped)
+    proposals = guessed.proposed
+    if request.keeps_arrival:
+        guessed.doubts.pop("order_by", None)
     if request.keeps_arrival and (order := proposals.pop("order_by", None)):
         dialog.warn(
             f"{request.topic} has no ordering column, so an older change can replace a newer one. To order its rows,"
             f" {replace_hint()} and {spell_option('order_by', order)}."
         )
-    if answered := dialog.ask(request, sample, proposals):
+    if answered := dialog.ask(request, sample, proposals, guessed.doubts):
         if reason := init.find_dumps(sampler, sample, answered):
-            return replace(answered, sync=dialog.offer(f"{reason} Delete the rows that a file lacks?"))
-        return answered
+            return replace(answered, sync=dialog.offer(f"{reason} Delete the rows that a file lacks?")), {}
+        return answered, {}
+    guessed.require_no_doubt(sample)
     if not (given.key_columns or sample.key_columns or "key_columns" in proposals):
         raise InvalidRequest(
-            f"Name the columns that identify a row with {name_option('key_columns')}.{describe_empty_keys(sample)}",
+            f"Name the columns that identify a row with {name_option('key_columns')}.{describe_missing_key(sample)}",
             effect=NOTHING_WRITTEN,
             fix=f"Columns: {format_columns(sample)}.",
         )
@@ -431,4 +462,4 @@ def _settle_choices(
         )
     if options:
         dialog.inform(f"Using {options}.")
-    return replace(given, **proposals)
+    return replace(given, **proposals), proposals

@@ -6,13 +6,14 @@ from collections.abc import Collection, Iterator, Mapping, Sequence
 from dataclasses import fields, replace
 from typing import TYPE_CHECKING, Any, NamedTuple, Protocol
 
+from lakelog.errors import NOTHING_WRITTEN, InvalidRequest
 from lakelog.ingest.columns import fold_name
 from lakelog.ingest.inputs import guessing, readings
 from lakelog.ingest.inputs.readings import Finding, Reading
 from lakelog.ingest.options import ValueFormats
 from lakelog.ingest.values.numbers import has_separators
 from lakelog.ingest.values.texts import is_number
-from lakelog.model.hints import name_option, replace_hint, spell_options
+from lakelog.model.hints import name_option, replace_hint, spell_option, spell_options
 
 if TYPE_CHECKING:
     from lakelog.sources.sample import Sample
@@ -35,12 +36,14 @@ class Settled(NamedTuple):
         source: The source's settings with the added formats.
         proposed: Those of the added formats that the user has yet to accept.
         open_formats: For each column whose format is not settled, the options to choose from.
+        stop: The error for numbers whose format nobody has chosen, and that would be misread or have several readings.
     """
 
     source: Mapping[str, Any]
     proposed: Mapping[str, Any]
     open_formats: Mapping[str, str]
     warnings: Sequence[str]
+    stop: InvalidRequest | None = None
 
     def apply(self, sample: Sample, earlier: Mapping[str, Any]) -> Sample:
         """Update a sample that was inferred with the source's ``earlier`` settings."""
@@ -70,7 +73,9 @@ def settle_formats(
     proposed: dict[str, Any] = {}
     open_formats: dict[str, str] = {}
     warnings = _describe_labels(sample, given)
-    for finding in _find_formats(sample, given, keys):
+    stop = None
+    times, numbers = _find_formats(sample, given, keys)
+    for finding in filter(None, (times, numbers)):
         choices = [_describe_reading(reading, finding) for reading in finding.readings]
         names = _join_names(list(finding.examples))
         answer = None
@@ -85,7 +90,26 @@ def settle_formats(
             advice = ", or ".join(choices)
             open_formats |= dict.fromkeys(finding.examples, advice)
             warnings.append(f"{_describe_current(sample, finding)} To choose, {replace_hint()} and {advice}.")
-    return Settled({**source, **chosen, **proposed}, proposed, open_formats, warnings)
+            if finding is numbers and answer is None:
+                stop = _build_stop(sample, finding, given, advice)
+    return Settled({**source, **chosen, **proposed}, proposed, open_formats, warnings, stop)
+
+
+def _build_stop(sample: Sample, finding: Finding, given: ValueFormats, advice: str) -> InvalidRequest | None:
+    """Build the error for an open format of numbers.
+
+    Columns may stay text if they have only one reading, or if the user has chosen separators that do not fit them.
+    """
+    names = list(finding.examples)
+    may_be_misread = any(is_number(sample.schema[name].dataType.simpleString()) for name in names)
+    if not may_be_misread and (finding.is_proven or has_separators(given)):
+        return None
+    as_text = spell_option("types", ", ".join(f"{name} STRING" for name in names))
+    return InvalidRequest(
+        f"The format of the numbers in {_join_names(names)} is not settled.",
+        effect=NOTHING_WRITTEN,
+        fix=f"Add {advice}. To keep them as text, add {as_text}.",
+    )
 
 
 def _describe_labels(sample: Sample, given: ValueFormats) -> list[str]:
@@ -106,7 +130,7 @@ def _describe_labels(sample: Sample, given: ValueFormats) -> list[str]:
     ]
 
 
-def _find_formats(sample: Sample, given: ValueFormats, keys: Collection[str]) -> list[Finding]:
+def _find_formats(sample: Sample, given: ValueFormats, keys: Collection[str]) -> tuple[Finding | None, Finding | None]:
     """Find the formats of times, and those of the numbers in CSV. A column that is declared as text has none."""
     types = {column.name: column.dataType.simpleString() for column in sample.schema}
     texts: dict[str, set[str]] = {}
@@ -121,11 +145,11 @@ def _find_formats(sample: Sample, given: ValueFormats, keys: Collection[str]) ->
             name in types and fold_name(name) not in map(fold_name, keys) and not guessing.is_label(name, texts[name])
         )
 
-    findings = [readings.find_time_formats(texts, given)]
-    if sample.delimiters:
-        amounts = {name: guessing.trim_numbers(name, texts[name]) for name in texts if may_be_amount(name)}
-        findings.append(readings.find_number_formats(amounts, given, sample.delimiters))
-    return [finding for finding in findings if finding]
+    times = readings.find_time_formats(texts, given)
+    if not sample.delimiters:
+        return times, None
+    amounts = {name: guessing.trim_numbers(name, texts[name]) for name in texts if may_be_amount(name)}
+    return times, readings.find_number_formats(amounts, given, sample.delimiters)
 
 
 def _collect_texts(path: str, values: Sequence[Any]) -> Iterator[tuple[str, set[str]]]:

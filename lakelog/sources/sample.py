@@ -44,6 +44,7 @@ class Sample:
         infer_schema: Infers the schema under other date and number formats. None if the source takes no formats.
         open_formats: For each column whose format is not settled, the options to choose from.
         written_names: The names of columns as the source writes them, which may have spaces.
+        file_lengths: The number of consecutive ``rows`` that each file gave. Empty for other sources.
         find_volatile: Lists the columns that a transform computes from the clock or at random.
     """
 
@@ -60,6 +61,7 @@ class Sample:
     infer_schema: Callable[[ValueFormats], StructType] | None = None
     open_formats: Mapping[str, str] = field(default_factory=dict)
     written_names: Sequence[str] = ()
+    file_lengths: Sequence[int] = ()
     find_volatile: Callable[[], Sequence[str]] = tuple
 
 
@@ -69,12 +71,16 @@ class Proposal:
 
     Attributes:
         alternative: A sentence that says how to do without the setting.
+        declined: The value to set if the user declines, so that no load asks again.
+        is_proven: The sample shows no rival, so that ``--yes`` can accept it.
     """
 
     name: str
     value: object
     reason: str
     alternative: str
+    declined: object = None
+    is_proven: bool = True
 
 
 @dataclass(frozen=True)
@@ -87,6 +93,7 @@ class Chosen:
         by_arrival: The user has declined an ordering column.
         source_table: The source's table for lakelog.toml so far.
         adopted_table: The table that the topic adopts, which an old job has maintained from this source.
+        is_key_guessed: Nobody has named the key or confirmed it.
     """
 
     keys: Sequence[str]
@@ -94,6 +101,7 @@ class Chosen:
     by_arrival: bool
     source_table: Mapping[str, Any]
     adopted_table: TableRef | None = None
+    is_key_guessed: bool = False
 
 
 @dataclass(frozen=True)

@@ -261,9 +261,9 @@ def test_empty_arrays_wait_for_a_type_and_empty_fields_are_reported(cli, without
 
 def test_ambiguous_values_are_reported(cli, without_java):
     Path("in/1.csv").write_text("id,day,qty,fee\n1,02/04/2026,950,NA\n2,,1.200,1\n")
-    warnings = cli("init t ./in --dry-run").err
+    assert "The format of the numbers in qty is not settled" in cli("init t ./in --dry-run").err
+    warnings = cli("init t ./in --dry-run --thousands-separator ,").err
     assert "--date-format d/M/yyyy ('02/04/2026' is 2026-04-02), or --date-format M/d/yyyy" in warnings
-    assert "The period in qty is read as a decimal point" in warnings
     assert "NA is loaded as text in fee" in warnings
     Path("in/1.csv").write_text("id,qty,kg\n1,950,0.950\n2,1.200,1.200\n")
     assert "period" not in cli("init t ./in --dry-run").err

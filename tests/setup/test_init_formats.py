@@ -35,9 +35,9 @@ def write(delimiter=",", **columns):
         csv.writer(file, delimiter=delimiter).writerows([("id", *columns), *rows])
 
 
-def propose(cli, options=""):
+def propose(cli, options="", key="id"):
     """Return the value type, the formats and the messages of a dry run."""
-    answer = cli(f"init t ./in --dry-run --json {options}")
+    answer = cli(f"init t ./in --dry-run --json --key-columns {key} {options}")
     assert answer.code == 0, answer
     section = json.loads(answer.out)["section"]
     return section["value"], select_formats(section["sources"][0]), answer.err
@@ -73,6 +73,8 @@ def read_published(spark):
         *[([text, "1.50"], MONEY, SIGNS) for text in ("\u221242.10", "(42.10)", "42.10-")],
         (["($1,219.90)", "$5.00"], MONEY, {"thousands_separator": ",", **SIGNS, "currency_symbol": "$"}),
         (["-42,10 €"], MONEY, {**COMMA, "currency_symbol": "€"}),
+        ([".75", "-.50", "1.25"], MONEY, {}),
+        ([",75", "-,50"], MONEY, COMMA),
         (["12.0", "", "-3"], "BIGINT", {}),
         (["+12,50", "-3,00"], MONEY, COMMA),
         ([" $1.50 ", " $(3.00)"], MONEY, {**SIGNS, "currency_symbol": "$"}),
@@ -169,9 +171,18 @@ def test_formats_apply_to_nested_json_but_not_beside_parquet(cli):
 )
 def test_a_doubtful_format_is_left_to_the_user(cli, columns, outcomes):
     write(**columns)
-    _, formats, messages = propose(cli, "--yes")
-    assert formats == {}
-    assert [propose(cli, option)[0] for option in list_advice(messages)] == outcomes
+    answer = cli("init t ./in --key-columns id --yes --dry-run")
+    # Dates can stay text, which loses nothing.
+    assert answer.code == (0 if "DATE" in outcomes[0] else 2)
+    assert not re.search("(_format|_comma|_separator) = ", answer.out)
+    assert [propose(cli, option)[0] for option in list_advice(answer.err)] == outcomes
+
+
+def test_a_period_that_may_group_thousands_stops_init(cli):
+    Path("in/1.csv").write_text("id;amount\n1;1.250\n")
+    stop = cli("init t ./in --yes")
+    assert stop.code == 2
+    assert [propose(cli, option)[0] for option in list_advice(stop.err)] == ["amount DECIMAL(18,3)", "amount BIGINT"]
 
 
 def test_a_format_needs_acceptance_and_a_wrong_one_is_corrected(cli):
@@ -210,7 +221,7 @@ def test_an_ambiguous_ordering_column_is_asked_about(cli, monkeypatch):
 )
 def test_an_ordering_column_is_never_left_out_silently(cli, texts, message):
     write(updated_at=texts)
-    assert message in cli("init t ./in --yes --dry-run").err
+    assert message in cli("init t ./in --key-columns id --yes --dry-run").err
 
 
 @pytest.mark.parametrize("text", ["about 12", "12 kg", "inf", "M"])
@@ -224,7 +235,7 @@ def test_advice_does_not_discard_a_value(cli, text):
 @pytest.mark.long
 def test_a_file_that_is_corrected_as_advised_gets_its_types(spark, cli):
     write(amount=["\uff11\uff12", "1.50", "2"], updated_at=["46175", "46163", "46164"])
-    warnings = cli("init t ./in --yes").err
+    warnings = cli("init t ./in --yes --key-columns id").err
     assert "format the cells as dates, save the file again, and repeat the command with --replace" in warnings
     assert "have it corrected, and repeat the command with --replace" in warnings
     assert cli("run --all").code == 0
@@ -294,10 +305,11 @@ def test_a_key_that_is_unique_only_in_the_sample_is_reported(cli, monkeypatch, n
         Path("in", name).write_bytes(gzip.compress(text.encode()) if name.endswith("gz") else text.encode())
         if name.endswith("parquet"):
             pyarrow.parquet.write_table(pyarrow.Table.from_pylist(rows), f"in/{name}")
-        return propose(cli)[2]
+        return propose(cli, key="order_id")[2]
 
     monkeypatch.setattr(sampling, "SAMPLE_ROWS", 10)
     assert f"first 10 rows of {name}, but is repeated in 2 later rows" in check([*range(30), 3, 25])
+    assert "If the last row of a key wins, add --key-columns order_id" in cli("init t ./in --dry-run").err
     assert "unique" not in check(range(30))
     monkeypatch.setattr(repeated_keys, "MAX_BYTES", 10)
     assert "not all later rows were checked" in check(range(30))

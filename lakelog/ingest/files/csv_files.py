@@ -50,13 +50,15 @@ def read_csv(
     types: Mapping[str, DataType],
     *,
     may_split: bool = True,
+    find_texts: Callable[[Sequence[str]], Sequence[int]] = lambda names: (),
 ) -> CsvFiles:
     """Read CSV files as strings.
 
     The columns are ``src``, ``block``, ``line`` (where the record starts), ``problem`` (why it is unreadable), ``rest``
-    (whether the rest of the file was skipped too), ``raw`` (the text of an unreadable record), ``c0``, ``c1``, and so
-    on, and ``notes`` (in some of a file's rows, what was detected or skipped). If the input is large, a column whose
-    folded name is in ``types`` also has the result of `canonical.convert_texts`, as ``v0``, ``v1``, and so on.
+    (whether the rest of the file was skipped too), ``raw`` (the text of an unreadable record), ``doubt`` (from
+    `csv.find_doubt`, where ``find_texts`` says), ``c0``, ``c1``, and so on, and ``notes`` (in some of a
+    file's rows, what was detected or skipped). If the input is large, a column whose folded name is in ``types`` also
+    has the result of `canonical.convert_texts`, as ``v0``, ``v1``, and so on.
 
     Raises:
         InvalidRequest: The encoding or the header is invalid.
@@ -73,10 +75,11 @@ def read_csv(
     path, layout = _detect_first_layout(spark, paths, {uri: uri in large for uri in sizes}, settings)
     is_large_input = sum(sizes.values()) >= tasks.LARGE_INPUT_BYTES
     names = list(map(fold_name, layout.names))
+    settings = settings._replace(text_fields=tuple(find_texts(names)))
     typed = {index: types[name] for index, name in enumerate(names) if is_large_input and name in types}
     type_names = {index: data_type.simpleString() for index, data_type in typed.items()}
     texts = ", ".join(f"c{index} STRING" for index in range(len(names)))
-    columns = f"src STRING, line BIGINT, problem STRING, rest BOOLEAN, raw STRING, {texts}, notes STRING"
+    columns = f"src STRING, line BIGINT, problem STRING, rest BOOLEAN, raw STRING, doubt STRING, {texts}, notes STRING"
     values = "".join(f", v{index} {format_ddl(data_type)}" for index, data_type in typed.items())
 
     parts = []
@@ -133,7 +136,7 @@ def _detect_first_layout(
                 raise InvalidRequest(f"{path}, line {line}: {row['failure'] or reason}.", file=path) from error
             if layout is not None:
                 return path, layout
-    raise InvalidRequest(f"{paths[0]}: a CSV file must start with a line of column names.", file=paths[0])
+    raise InvalidRequest(f"{paths[0]} is empty: a CSV file must start with a line of column names.", file=paths[0])
 
 
 def _read_sample(spark: SparkSession, uri: str, *, is_large: bool) -> list[Any]:

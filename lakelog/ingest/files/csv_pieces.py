@@ -19,11 +19,13 @@ from lakelog.ingest.files.csv import (
     build_batches,
     is_blank,
     list_notes,
+    list_null_doubts,
     list_null_markers,
     parse_records,
     require_same_names,
 )
 from lakelog.ingest.files.detection import CsvLayout, CsvSettings, HeaderError, choose_codec, detect_csv_layout
+from lakelog.ingest.files.dialects import BACKSLASH, NONE
 from lakelog.ingest.files.tasks import SAMPLE_BYTES, join_lines
 
 if TYPE_CHECKING:
@@ -96,7 +98,9 @@ class FilePlan(NamedTuple):
 def is_splittable(layout: CsvLayout) -> bool:
     """Return whether a file can be cut at its line feed bytes."""
     is_transparent = choose_codec(layout.encoding)[0].startswith(SPLITTABLE_CODECS)
-    return is_transparent and layout.newline == "\n" and layout.delimiter.isascii()
+    # A backslash can escape a line break, and the surveys follow only quotes.
+    is_plain = layout.newline == "\n" and layout.escapes != BACKSLASH
+    return is_transparent and is_plain and layout.delimiter.isascii()
 
 
 def plan_file(surveys: Mapping[PieceKey, Survey], max_record_bytes: int) -> FilePlan | None:
@@ -179,7 +183,8 @@ def _detect_same_dialect(src: str, data: bytes, first: CsvLayout, settings: CsvS
     """Return a file's layout if the surveys, which assume that of the first file, are valid for it."""
 
     def get_dialect(layout: CsvLayout) -> CsvLayout:
-        return layout._replace(skip_lines=0, has_header=True, header=[""] * len(layout.header), notes=[])
+        header = [""] * len(layout.header)
+        return layout._replace(skip_lines=0, has_header=True, header=header, notes=[], quote=None, escapes=None)
 
     try:
         own = detect_csv_layout(data[:SAMPLE_BYTES], False, src, settings)
@@ -200,13 +205,13 @@ def _read_from_outside(data: bytes, layout: CsvLayout, settings: CsvSettings, *,
 def _drop_header(data: bytes, layout: CsvLayout, settings: CsvSettings) -> bytes | None:
     """Return a file's first piece from line 2 on, or None unless line 1 is the entire header."""
     header, line_end, body = data.partition(b"\n")
-    is_first_line = layout.has_header and not layout.skip_lines
+    is_first_line = layout.has_header and not (layout.skip_lines or layout.has_ruler)
     is_complete = is_regular(header.removeprefix(codecs.BOM_UTF8) + line_end, layout, settings)
     return body if is_first_line and is_complete else None
 
 
 def _read_from_inside(data: bytes, layout: CsvLayout, settings: CsvSettings) -> Reading:
-    if b'"' not in data:
+    if b'"' not in data or layout.quote == NONE:
         return Reading(INSIDE, 0, data.count(b"\n"))
     records = parse_records(io.BytesIO(b'"' + data), layout, settings, 2)
     *_, raw, problem = next(records)
@@ -227,20 +232,47 @@ def _summarize(records: Iterable[tuple[int, list[str], str, str | None]], layout
 
 def is_regular(data: bytes, layout: CsvLayout, settings: CsvSettings) -> bool:
     """Return whether lines are complete records, none of them blank, that Arrow splits as Python's csv module does."""
-    import pyarrow
-    from pyarrow import compute
-
-    def contains(pattern: str) -> bool:
-        return bool(compute.match_substring_regex(pyarrow.array([data], pyarrow.binary()), pattern)[0].as_py())
-
-    is_unusual = layout.padded or (layout.has_backslashes and b"\\" in data) or b"\0" in data
+    is_unusual = layout.padded or layout.is_aligned or (layout.has_backslashes and b"\\" in data) or b"\0" in data
     if is_unusual or len(data) > settings.max_record_bytes:
         return False
     delimiter = rf"\x{ord(layout.delimiter):02x}"
-    if contains(rf"(?:^|\n)[ \t\r{delimiter}]*\n"):
+    if _contains(data, rf"(?:^|\n)[ \t\r{delimiter}]*\n"):
         return False
     field = rf'(?:"(?:[^"]|"")*"|[^"\r\n{delimiter}][^\r\n{delimiter}]*)?'
-    return (b'"' not in data and b"\r" not in data) or contains(rf"^(?:{field}(?:{delimiter}{field})*\r?\n)*$")
+    if layout.quote == NONE:
+        field = rf"[^\r\n{delimiter}]*"
+    if b'"' not in data and b"\r" not in data:
+        return True
+    return _contains(data, rf"^(?:{field}(?:{delimiter}{field})*\r?\n)*$")
+
+
+def _contains(data: bytes, pattern: str) -> bool:
+    import pyarrow
+    from pyarrow import compute
+
+    return bool(compute.match_substring_regex(pyarrow.array([data], pyarrow.binary()), pattern)[0].as_py())
+
+
+def _may_have_doubts(columns: Sequence[pyarrow.Array], layout: CsvLayout, settings: CsvSettings) -> bool:
+    """Return whether `build_batches` has to look at the records: for `csv.find_doubt`, or for merged rows."""
+    import pyarrow
+    from pyarrow import compute
+
+    null_texts = pyarrow.array(list_null_doubts(settings), pyarrow.string())
+    escape = r"\\[\\nrt]" if layout.delimiter == "\t" else r"\\\\"
+    for index in settings.text_fields:
+        if compute.any(compute.is_in(columns[index], null_texts)).as_py():
+            return True
+        if layout.escapes is None and compute.any(compute.match_substring_regex(columns[index], escape)).as_py():
+            return True
+    if layout.quote is not None:
+        return False
+    # Among rows that quotes have merged, one field has the delimiters of a whole row.
+    for column in columns:
+        spanning = column.filter(compute.match_substring_regex(column, r"[\r\n]"))
+        if (compute.max(compute.count_substring(spanning, layout.delimiter)).as_py() or 0) >= len(layout.header) - 1:
+            return True
+    return False
 
 
 def find_line(data: bytes, number: int) -> int:
@@ -311,7 +343,9 @@ def _split_regular(data: bytes, layout: CsvLayout, settings: CsvSettings) -> lis
         table = csv.read_csv(
             pyarrow.BufferReader(text),
             csv.ReadOptions(use_threads=False, block_size=len(text) + 1, column_names=names),
-            csv.ParseOptions(delimiter=layout.delimiter, newlines_in_values=True),
+            csv.ParseOptions(
+                delimiter=layout.delimiter, newlines_in_values=True, quote_char=layout.quote != NONE and '"'
+            ),
             csv.ConvertOptions(
                 column_types=dict.fromkeys(names, pyarrow.string()),
                 null_values=list(list_null_markers(settings)),
@@ -323,7 +357,10 @@ def _split_regular(data: bytes, layout: CsvLayout, settings: CsvSettings) -> lis
         return None
     columns = [column.combine_chunks() for column in table.columns]
     # The fields that are left out must not hold any of the line breaks by which records are numbered.
-    return None if layout.has_index and table.num_rows != data.count(b"\n") else columns[layout.has_index :]
+    if layout.has_index and table.num_rows != data.count(b"\n"):
+        return None
+    named = columns[layout.has_index :]
+    return None if _may_have_doubts(named, layout, settings) else named
 
 
 def _build_regular_batch(
@@ -346,6 +383,7 @@ def _build_regular_batch(
             "problem": no_text,
             "rest": pyarrow.repeat(False, rows),
             "raw": no_text,
+            "doubt": no_text,
             **{f"c{index}": column for index, column in enumerate(columns)},
             "notes": pyarrow.concat_arrays([no_text[1:], pyarrow.array(["\n".join(notes) or None], pyarrow.string())]),
         }

@@ -1,6 +1,6 @@
 """Detect the layout of a text file from its first bytes: encoding, line ends, delimiter and header.
 
-This module is shipped to executors, so it imports nothing from lakelog.
+This module is shipped to executors, so it imports only modules that are shipped with it.
 """
 
 from __future__ import annotations
@@ -12,23 +12,25 @@ import io
 import itertools
 import json
 import re
-from collections.abc import Iterable, Iterator, Mapping, Sequence
+from collections.abc import Callable, Iterable, Mapping, Sequence
 from typing import NamedTuple
 
+from lakelog.ingest.files.dialects import DOUBLE, NONE, build_reader, double_quotes, may_have_escapes, needs_quotes
+
 DELIMITERS = (",", ";", "\t", "|")
-# UTF-32 goes first, because its little-endian mark starts with that of UTF-16.
-BYTE_ORDER_MARKS = {
-    codecs.BOM_UTF32_LE: "utf-32",
-    codecs.BOM_UTF32_BE: "utf-32",
-    codecs.BOM_UTF16_LE: "utf-16",
-    codecs.BOM_UTF16_BE: "utf-16",
-}
+# What `json.detect_encoding` returns for text with a byte order mark.
+MARKED_ENCODINGS = ("utf-8-sig", "utf-16", "utf-32")
 # The number of non-blank lines that are tried as the header, and of rows that each is compared with.
 HEADER_CANDIDATES = 50
 COMPARED_ROWS = 20
 SEP_LINE = re.compile(r'"?sep=([^"\r\n])"?[,;\t]*[\r\n]*', re.IGNORECASE)
 NUMERIC = re.compile(r"[-+]?\d[\d\s.,:/-]*")
-QUOTE_OR_ESCAPE = re.compile(r'\\[\\"]|"')
+# A number or time that names no column, unlike a year or a day in the header of a pivot table.
+MEASURE = re.compile(r"-?\d*\.\d+|[\d/.-]+[ T]\d\d?:\d\d.*")
+# The line that sqlcmd, psql and SQL*Plus draw below the header.
+RULER = re.compile(r"[ +,;|\t-]*--[ +,;|\t-]*[\r\n]*")
+# The number of rows, as sqlcmd, psql, SQL*Plus and Db2 print it below a result.
+FOOTER = re.compile(r"\s*\(?(\d+) (?:row|record)(?:s|\(s\))?(?: affected\)|\)| selected\.)\s*")
 
 # AWS DMS starts a row with its operation. Under PreserveTransactions, one file has the rows of several tables.
 DMS_OPERATION = "Op"
@@ -41,11 +43,14 @@ class CsvSettings(NamedTuple):
 
     Attributes:
         known_names: Columns that the header is likely to have.
-        hints: Options as the caller would write them, for messages: ``encoding``, ``skip_lines``, ``columns`` and
-            each delimiter.
+        hints: Options as the caller would write them, for messages: ``encoding``, ``skip_lines``, ``columns``, each
+            delimiter, and each value of ``quote`` and ``escapes``, as in ``quote=none``.
         columns: The columns of a file without a header.
         key_columns: If set, ``columns`` are only a guess, for files whose header would lack one of these.
         dms: AWS DMS wrote the files.
+        quote: The source's option, as in `dialects`.
+        escapes: The source's option, as in `dialects`.
+        text_fields: The positions of the columns that are stored as text, where a NULL text or an escape would stay.
     """
 
     delimiter: str | None
@@ -59,6 +64,9 @@ class CsvSettings(NamedTuple):
     columns: tuple[str, ...] | None = None
     key_columns: tuple[str, ...] = ()
     dms: bool = False
+    quote: str | None = None
+    escapes: str | None = None
+    text_fields: tuple[int, ...] = ()
 
 
 class CsvLayout(NamedTuple):
@@ -75,6 +83,10 @@ class CsvLayout(NamedTuple):
         has_other_tables: Rows of another width may belong to other tables, which a mapping skips.
         has_backslashes: Quoted fields escape quotes and backslashes with a backslash, as Spark writes them. Read the
             lines through `double_quotes`.
+        has_ruler: A line of dashes follows the header.
+        is_aligned: Spaces pad all fields to the width of their columns.
+        quote: The source's option, or else `DOUBLE` if a name in the header or a delimiter is quoted.
+        escapes: The source's option, or else `NONE` if the file has a backslash that is plainly text.
     """
 
     encoding: str
@@ -88,6 +100,10 @@ class CsvLayout(NamedTuple):
     has_header: bool = True
     has_other_tables: bool = False
     has_backslashes: bool = False
+    has_ruler: bool = False
+    is_aligned: bool = False
+    quote: str | None = None
+    escapes: str | None = None
 
     @property
     def names(self) -> list[str]:
@@ -122,11 +138,6 @@ class Candidate(NamedTuple):
         return self.filled > 1 and (not self.rows or 2 * same_width > len(self.rows))
 
 
-def detect_encoding(sample: bytes) -> str:
-    """Return the encoding that a byte order mark specifies, or else UTF-8."""
-    return next((name for mark, name in BYTE_ORDER_MARKS.items() if sample.startswith(mark)), "utf-8")
-
-
 def choose_codec(encoding: str) -> tuple[str, str]:
     """Return the codec and error handler for reading. Invalid bytes become lone surrogates where that is reversible."""
     name = codecs.lookup(encoding).name.removesuffix("-sig")
@@ -158,7 +169,7 @@ def _decode(sample: bytes, encoding: str) -> str:
 
 def detect_json_layout(sample: bytes) -> str:
     """Return ``array`` for an array of objects, ``objects`` for indented objects, and otherwise ``lines``."""
-    text = _decode(sample, detect_encoding(sample)).lstrip()
+    text = _decode(sample, json.detect_encoding(sample)).lstrip()
     try:
         end = json.JSONDecoder().raw_decode(text)[1]
     except (ValueError, RecursionError):
@@ -170,20 +181,6 @@ def detect_json_layout(sample: bytes) -> str:
     return "objects" if spans_lines and text.startswith("{") else "lines"
 
 
-def double_quotes(lines: Iterable[str]) -> Iterator[str]:
-    """Rewrite the backslash escapes of quoted fields in RFC 4180's form. Elsewhere, a backslash is text."""
-    is_quoted = False
-
-    def rewrite(match: re.Match[str]) -> str:
-        nonlocal is_quoted
-        if is_quoted and match[0] != '"':
-            return '""' if match[0] == '\\"' else "\\"
-        is_quoted ^= match[0].endswith('"')
-        return match[0]
-
-    return (QUOTE_OR_ESCAPE.sub(rewrite, line) for line in lines)
-
-
 def detect_csv_layout(sample: bytes, complete: bool, path: str, settings: CsvSettings) -> CsvLayout | None:
     """Detect the layout of a CSV file, or return None if it is blank. ``complete`` means the sample is all of it.
 
@@ -191,10 +188,18 @@ def detect_csv_layout(sample: bytes, complete: bool, path: str, settings: CsvSet
         HeaderError: The header is unreadable, ambiguous or too large.
     """
     csv.field_size_limit(2**31 - 1)
-    encoding = settings.encoding or detect_encoding(sample)
+    encoding = json.detect_encoding(sample)
+    if settings.encoding and encoding not in MARKED_ENCODINGS:
+        encoding = settings.encoding
+    encoding = encoding.removesuffix("-sig")
     text = _decode(sample, encoding)
     layout = _detect_layout(text, encoding, len(sample), complete, path, settings)
-    if layout is None or '\\"' not in text:
+    if layout is None:
+        return None
+    layout = layout._replace(quote=settings.quote or layout.quote, escapes=settings.escapes)
+    if layout.escapes is None and not may_have_escapes(text):
+        layout = layout._replace(escapes=NONE)
+    if settings.escapes or settings.quote == NONE or '\\"' not in text:
         return layout
     lines = io.StringIO(text, newline=layout.newline).readlines()[layout.skip_lines : None if complete else -1]
     if _is_regular(lines, layout, complete) or not _is_regular(double_quotes(lines), layout, complete):
@@ -216,7 +221,7 @@ def _is_regular(lines: Iterable[str], layout: CsvLayout, complete: bool) -> bool
     widths: set[int] = set()
     try:
         reader = csv.reader(lines, delimiter=layout.delimiter, skipinitialspace=layout.padded, strict=True)
-        widths.update(len(fields) for fields in reader if fields)
+        widths.update(len(fields) for fields in reader if fields and not FOOTER.fullmatch(fields[0]))
     except csv.Error as error:
         if complete or "unexpected end" not in str(error):
             return False
@@ -242,20 +247,28 @@ def _detect_layout(
     fixed = settings.delimiter or (declared[1] if declared else None)
     delimiters = [fixed] if fixed else list(dict.fromkeys([usual, *DELIMITERS]))
     known = {_simplify(name) for name in settings.known_names}
-    chosen = _find_header(lines, starts if settings.skip_lines is None else starts[:1], delimiters, known)
+
+    def read_line(start: int, delimiter: str) -> Candidate:
+        return _read_candidate(lines, start, delimiter, known, settings)
+
+    chosen = _find_header(lines, starts if settings.skip_lines is None else starts[:1], delimiters, read_line)
     keys = set(map(_simplify, settings.key_columns))
     if settings.columns and not (keys and keys <= set(map(_simplify, chosen.fields))):
-        readings = [_read_candidate(lines, starts[0], delimiter, known) for delimiter in delimiters]
+        readings = [read_line(starts[0], delimiter) for delimiter in delimiters]
         return _name_fields(readings, encoding, newline, path, settings)
     if has_undecodable_bytes(lines[chosen.start]):
         raise HeaderError(chosen.start + 1, describe_wrong_encoding(encoding, settings))
     if "\0" in lines[chosen.start]:
         reason = f"is not {encoding} text: it has NUL bytes. If it is UTF-16, specify encoding utf-16-le or utf-16-be"
         raise HeaderError(chosen.start + 1, reason)
-    others = [_read_candidate(lines, chosen.start, other, known) for other in DELIMITERS if other != chosen.delimiter]
+    others = [read_line(chosen.start, other) for other in DELIMITERS if other != chosen.delimiter]
     _validate_header(chosen, max(others, key=_rank), chosen.delimiter == delimiters[0], settings)
 
     header = _fit_header(chosen)
+    has_ruler = any(map(RULER.fullmatch, lines[chosen.start + 1 : chosen.start + 2]))
+    is_aligned = has_ruler and _is_aligned(lines[chosen.start :], header)
+    if is_aligned:
+        header = [name.strip(" ") for name in header]
     has_index = not header[0] and any(row[0].strip() for row in chosen.rows)
     skipped = chosen.start if settings.skip_lines is None and "".join(lines[: chosen.start]).strip() else 0
     notes = {
@@ -263,12 +276,33 @@ def _detect_layout(
         f"Detected the CSV delimiter {chosen.delimiter!r}.": chosen.delimiter != (settings.delimiter or usual),
         "Detected CR line ends.": not newline,
         f"Skipped {skipped} {'line' if skipped == 1 else 'lines'} above the CSV header.": skipped,
-        "Skipped the spaces after CSV delimiters.": chosen.padded,
+        "Skipped the line of dashes below the CSV header.": has_ruler,
+        "Skipped the spaces that align the CSV columns.": is_aligned,
+        "Skipped the spaces after CSV delimiters.": chosen.padded and not is_aligned,
         "Skipped the first CSV column, an index without a name.": has_index,
         "Skipped empty CSV columns without a name.": "" in header[has_index:],
     }
     reported = [note for note, applies in notes.items() if applies]
-    return CsvLayout(encoding, newline, chosen.delimiter, chosen.padded, chosen.start, header, has_index, reported)
+    is_quoted = any(f'"{name}"' in lines[chosen.start] for name in header if name)
+    is_quoted |= any(needs_quotes(line, chosen.delimiter, len(header)) for line in lines[chosen.start :])
+    return CsvLayout(
+        encoding=encoding,
+        newline=newline,
+        delimiter=chosen.delimiter,
+        padded=chosen.padded,
+        skip_lines=chosen.start,
+        header=header,
+        has_index=has_index,
+        notes=reported,
+        has_ruler=has_ruler,
+        is_aligned=is_aligned,
+        quote=DOUBLE if is_quoted else None,
+    )
+
+
+def _is_aligned(lines: Sequence[str], header: Sequence[str]) -> bool:
+    """Return whether a table with a ruler is padded. ``lines`` start at its header."""
+    return any(name != name.strip(" ") for name in header) or any(line.startswith("  ") for line in lines[2:3])
 
 
 def _name_fields(
@@ -303,17 +337,23 @@ def _simplify(name: str) -> str:
     return re.sub(r"[\s_]+", "", name).lower()
 
 
-def _read_candidate(lines: Sequence[str], start: int, delimiter: str, known: set[str]) -> Candidate:
+def _read_candidate(
+    lines: Sequence[str], start: int, delimiter: str, known: set[str], settings: CsvSettings
+) -> Candidate:
     _, *later = re.sub('"[^"]*"', "x", lines[start]).rstrip(f" \r\n{delimiter}").split(delimiter)
     padded = bool(later) and all(name.startswith(" ") for name in later)
-    reader = csv.reader(itertools.islice(lines, start, None), delimiter=delimiter, skipinitialspace=padded, strict=True)
+    rest = itertools.islice(lines, start, None)
+    reader = build_reader(rest, delimiter, padded=padded, quote=settings.quote, escapes=settings.escapes)
     try:
         fields = next(reader)
     except csv.Error as error:
         return Candidate(start, delimiter, padded, [], [], 0, str(error))
     rows: list[list[str]] = []
     with contextlib.suppress(csv.Error):
-        rows.extend(row for row in itertools.islice(reader, COMPARED_ROWS) if "".join(row).strip())
+        for row in itertools.islice(reader, COMPARED_ROWS):
+            text = "".join(row)
+            if text.strip() and not (RULER.fullmatch(text) or FOOTER.fullmatch(text)):
+                rows.append(row)
     return Candidate(start, delimiter, padded, fields, rows, len(known.intersection(map(_simplify, fields))), None)
 
 
@@ -322,7 +362,9 @@ def _rank(candidate: Candidate) -> tuple[int, bool, bool, bool]:
     return candidate.matches, candidate.is_table, candidate.filled > 1, len(candidate.fields) > 1
 
 
-def _find_header(lines: Sequence[str], starts: Sequence[int], delimiters: Sequence[str], known: set[str]) -> Candidate:
+def _find_header(
+    lines: Sequence[str], starts: Sequence[int], delimiters: Sequence[str], read_line: Callable[[int, str], Candidate]
+) -> Candidate:
     """Choose the header: the line with the most known names, or else the first one that starts a table."""
     readings: list[dict[str, Candidate]] = []
     candidates: list[Candidate] = []
@@ -336,7 +378,7 @@ def _find_header(lines: Sequence[str], starts: Sequence[int], delimiters: Sequen
         return is_narrower or line.filled <= min(2, header.filled // 2)
 
     for start in starts:
-        by_delimiter = {delimiter: _read_candidate(lines, start, delimiter, known) for delimiter in delimiters}
+        by_delimiter = {delimiter: read_line(start, delimiter) for delimiter in delimiters}
         best = max(by_delimiter.values(), key=_rank)
         above = (reading[best.delimiter] for reading in readings)
         if all(is_comment(line) or is_title(line, best) for line in above):
@@ -373,11 +415,28 @@ def _validate_header(header: Candidate, rival: Candidate, preferred: bool, setti
         raise HeaderError(line, f"the delimiter is ambiguous. Specify {options}")
     if header.filled > settings.max_columns:
         raise HeaderError(line, f"has {header.filled:,} columns, and the limit is {settings.max_columns:,}")
+    advice = f"name its columns with {settings.hints['columns']}"
+    if settings.skip_lines is None and _is_row(header):
+        raise HeaderError(
+            line,
+            f"has values like those of the rows below it, so the file seems to have no header: {advice}. If this is"
+            f" the header, set {settings.hints['skip_lines']} to {header.start}",
+        )
     seen: set[str] = set()
     for name in filter(str.strip, header.fields):
         if name in seen:
-            raise HeaderError(line, f"the column {name!r} is named twice")
+            raise HeaderError(line, f"the column {name!r} is named twice. If the file has no header, {advice}")
         seen.add(name)
+
+
+def _is_row(header: Candidate) -> bool:
+    """Return whether a line has no known name, but an id, amount or time where the next row has one too."""
+    if header.matches or not header.rows:
+        return False
+    pairs = list(zip(header.fields, header.rows[0], strict=False))
+    if all(text.strip().isdigit() for text in pairs[0]):
+        return True
+    return any(MEASURE.fullmatch(name) and MEASURE.fullmatch(value) for name, value in pairs)
 
 
 def _fit_header(header: Candidate) -> list[str]:

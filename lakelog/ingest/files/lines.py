@@ -16,7 +16,7 @@ from collections.abc import Iterator, Mapping, Sequence
 from typing import TYPE_CHECKING, Any, TextIO
 
 from lakelog.errors import NOTHING_WRITTEN, InvalidRequest
-from lakelog.ingest.files.detection import choose_codec, detect_encoding, detect_json_layout
+from lakelog.ingest.files.detection import choose_codec, detect_json_layout
 from lakelog.ingest.files.file_set import require_unchanged, to_paths
 from lakelog.ingest.files.tasks import (
     LARGE_INPUT_BYTES,
@@ -24,6 +24,7 @@ from lakelog.ingest.files.tasks import (
     MAX_BATCH_RECORDS,
     SampledStream,
     create_text_reader,
+    describe_binary,
     describe_long_record,
     describe_read_error,
     get_codec,
@@ -103,7 +104,7 @@ def _inspect_local(path: str, limit: int) -> str:
                     return "plain"  # Hadoop has its own LZ4 format
                 raise stream.error
             layout = detect_json_layout(stream.sample)
-            if layout != "lines" or detect_encoding(stream.sample) != "utf-8":
+            if layout != "lines" or not json.detect_encoding(stream.sample).startswith("utf-8"):
                 return layout
             if codec is not None:
                 return "plain" if stream.complete and path.endswith((".gz", ".bz2")) else layout
@@ -137,11 +138,13 @@ def _inspect_remote(spark: SparkSession, paths: Sequence[str], sizes: Mapping[st
 
 
 def _classify_start(sample: bytes) -> str:
+    if describe_binary(sample):
+        return "unknown"
     # The first of some indented objects may be longer than the sample.
     if re.match(rb"\s*\{[ \t]*[\r\n]+[ \t]*\"", sample):
         return "objects"
     layout = detect_json_layout(sample)
-    return "plain" if layout == "lines" and detect_encoding(sample) == "utf-8" else layout
+    return "plain" if layout == "lines" and json.detect_encoding(sample).startswith("utf-8") else layout
 
 
 def has_long_line(path: str, limit: int, line_ends: bytes = b"\r\n") -> bool:
@@ -194,7 +197,7 @@ def read_batches(src: str, data: Any, *, limit: int, record_path: str | None = N
 
 def decode_stream(stream: SampledStream) -> TextIO:
     """Open a JSON file as text, in the encoding of its byte order mark."""
-    return io.TextIOWrapper(io.BufferedReader(stream), *choose_codec(detect_encoding(stream.sample)))
+    return io.TextIOWrapper(io.BufferedReader(stream), *choose_codec(json.detect_encoding(stream.sample)))
 
 
 def read_records(stream: SampledStream, limit: int, record_path: str | None = None) -> Iterator[bytes]:

@@ -10,7 +10,7 @@ from collections.abc import Callable, Collection, Iterable, Iterator, Sequence
 from typing import TYPE_CHECKING, Any, NamedTuple
 from urllib.parse import unquote
 
-from lakelog.ingest.files import archives, detection
+from lakelog.ingest.files import archives, detection, dialects
 from lakelog.model.spark_functions import F
 from lakelog.storage.file_reader import create_reader
 from lakelog.storage.file_reader import escape_glob as escape_glob
@@ -22,6 +22,15 @@ if TYPE_CHECKING:
     from pyspark.sql import DataFrame, DataFrameReader, SparkSession
 
 CODECS = {"gz": "gzip", "bz2": "bz2", "zst": "zstd", "zstd": "zstd", "lz4": "lz4", "zip": "zip"}
+# The first bytes of files that are not text, with their format and its extension.
+SIGNATURES = {
+    b"\x1f\x8b\x08": ("gzip", ".gz"),
+    b"\x28\xb5\x2f\xfd": ("zstd", ".zst"),
+    b"\x04\x22\x4d\x18": ("LZ4", ".lz4"),
+    b"BZh91AY&SY": ("bzip2", ".bz2"),
+    b"PK\x03\x04": ("zip", ".zip"),
+    b"PAR1\x15": ("Parquet", ".parquet"),
+}
 # The number of decompressed bytes from which a file's layout is detected.
 SAMPLE_BYTES = 1 << 20
 # A read that fails returns nothing, so small reads keep the records before the damage.
@@ -89,7 +98,7 @@ def ship_modules(*names: str) -> None:
     """Send the code of modules with each plan that uses it, because executors may not have lakelog installed."""
     from pyspark import cloudpickle
 
-    for name in (archives.__name__, detection.__name__, __name__, *names):
+    for name in (archives.__name__, detection.__name__, dialects.__name__, __name__, *names):
         cloudpickle.register_pickle_by_value(sys.modules[name])  # type: ignore[no-untyped-call]
 
 
@@ -166,8 +175,16 @@ def decompress(source: Any, name: str) -> Any:
     return source if codec is None else pyarrow.CompressedInputStream(source, codec)
 
 
+def describe_binary(start: bytes) -> str | None:
+    """Say which format a file has if its first bytes show that it is not text."""
+    for signature, (name, extension) in SIGNATURES.items():
+        if start.startswith(signature):
+            return f"it is {name} data, but its name does not say so. Add {extension} to the name"
+    return None
+
+
 class SampledStream(io.RawIOBase):
-    """A byte stream whose start is read ahead for detection.
+    """The byte stream of a text file, whose start is read ahead for detection.
 
     Attributes:
         sample: The first bytes. Reading the stream returns them too.
@@ -184,6 +201,9 @@ class SampledStream(io.RawIOBase):
                 self._unread.write(chunk)
         except (OSError, ValueError) as error:
             self.error = error
+        if reason := describe_binary(self._unread.getvalue()):
+            self.error = archives.ArchiveError(reason)
+            self._unread.truncate(0)
         self.sample = self._unread.getvalue()
         self.complete = self.error is None and len(self.sample) < SAMPLE_BYTES
         self._unread.seek(0)

@@ -22,8 +22,8 @@ if TYPE_CHECKING:
     from pyspark.sql.types import DataType
 
 Number = int | Decimal | float
-# Numbers follow JSON, so text with leading zeros or a plus sign stays a string.
-NUMBER_PATTERN = r"\A-?(0|[1-9]\d{0,75})(\.\d{1,75})?([eE][-+]?\d+)?\z"
+# Numbers follow JSON, so text with leading zeros or a plus sign stays a string. Oracle and SQL Server also write .75.
+NUMBER_PATTERN = r"\A-?(0|[1-9]\d{0,75}|(?=\.\d))(\.\d{1,75})?([eE][-+]?\d+)?\z"
 # Text that may be a date. 20260314 is a number, unless a stated pattern reads it.
 DATE_LIKE = r"^(\d+[-/. ]\w+[-/. ]\d|[A-Za-z]+ \d+,? \d{4})"
 BOOLEANS = ("true", "false", "True", "False", "TRUE", "FALSE")

@@ -34,7 +34,7 @@ from lakelog.ingest.inputs.variants import describe_variants, list_variants
 from lakelog.ingest.limits import TOO_DEEP, check_json_schema, drop_if_too_deep, is_too_deep
 from lakelog.ingest.messages.decoding import Decoding
 from lakelog.ingest.messages.kafka import DerivedTopic, derive_topic
-from lakelog.ingest.options import DEFAULT_DELIMITER, DEFAULT_ENCODING, ValueFormats, select_file_options
+from lakelog.ingest.options import ValueFormats, select_file_options
 from lakelog.ingest.request import Request
 from lakelog.ingest.values import numbers, times
 from lakelog.model.config import did_you_mean
@@ -59,8 +59,8 @@ def types_like(
     key_columns: Sequence[str] = (),
     *,
     format: str | None = None,
-    delimiter: str = DEFAULT_DELIMITER,
-    encoding: str = DEFAULT_ENCODING,
+    delimiter: str | None = None,
+    encoding: str | None = None,
     skip_lines: int | None = None,
     record_path: str | None = None,
     date_format: str | Sequence[str] | None = None,
@@ -70,6 +70,9 @@ def types_like(
     accounting_signs: bool = False,
     currency_symbol: str | None = None,
     columns: str | Sequence[str] | None = None,
+    null: str | None = None,
+    quote: str | None = None,
+    escapes: str | None = None,
 ) -> dict[str, str]:
     """Infer the key and value types of a topic for a source. Nothing is created.
 

@@ -2,9 +2,9 @@
 
 from __future__ import annotations
 
-import codecs
 import csv
 import io
+import json
 import os
 from collections.abc import Iterable, Mapping, Sequence
 from itertools import islice
@@ -84,7 +84,7 @@ def _read_text(path: str) -> str:
     with tables.translate_errors(path), input_access.open_file(path) as file:
         data: bytes = file.read()
     try:
-        return data.decode("utf-16" if data.startswith((codecs.BOM_UTF16_LE, codecs.BOM_UTF16_BE)) else "utf-8-sig")
+        return data.decode(json.detect_encoding(data))
     except UnicodeDecodeError as error:
         raise InvalidRequest(f"{path} is not text in UTF-8.", fix="Save the keys as CSV in UTF-8.") from error
 

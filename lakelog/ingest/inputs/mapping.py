@@ -41,6 +41,7 @@ from lakelog.ingest.options import ValueFormats
 from lakelog.ingest.request import DOUBTFUL_DELETE, RecordSource
 from lakelog.ingest.values.conversion import convert_column
 from lakelog.model.changes import UNAVAILABLE
+from lakelog.model.delete_signs import list_delete_words
 from lakelog.model.mapping import (
     DMS,
     DMS_FULL_LOAD,
@@ -52,7 +53,6 @@ from lakelog.model.mapping import (
     split_conjuncts,
 )
 from lakelog.model.names import quote_identifier, quote_literal
-from lakelog.model.proposals import list_delete_words
 from lakelog.model.records import FLAT_FIELDS, Types
 from lakelog.model.spark_functions import F
 from lakelog.model.widening import add_fields, build_struct, widen_column

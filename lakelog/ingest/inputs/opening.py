@@ -245,7 +245,8 @@ def require_options_apply(form: str, options: FileOptions) -> None:
     """Raise `InvalidRequest` if an option is for files of another format."""
     if form != "csv" and options.csv != CsvOptions():
         raise InvalidRequest(
-            f"delimiter, encoding, null, columns and skip_lines apply only to CSV; these files are {form}."
+            f"delimiter, encoding, null, quote, escapes, columns and skip_lines apply only to CSV; these files are"
+            f" {form}."
         )
     if form != "ndjson" and options.record_path:
         raise InvalidRequest(f"record_path applies only to JSON; these files are {form}.")

@@ -23,7 +23,7 @@ from lakelog.model.proposals import is_money, is_time_name
 Columns = Mapping[str, Collection[str]]
 # Text that some format may read as a number.
 NUMBER_LIKE = re.compile(
-    rf"(?:[ (+\u2212\xa0-]|{numbers.CURRENCY})*[0-9](?:[0-9.,'\u2019 \xa0\u202f]|[eE][+-]?[0-9])*"
+    rf"(?:[ (+\u2212\xa0-]|{numbers.CURRENCY})*[.,]?[0-9](?:[0-9.,'\u2019 \xa0\u202f]|[eE][+-]?[0-9])*"
     rf"(?:[)\u2212-][ \xa0]?)?(?:(?:{numbers.CURRENCY})[)-]?)?"
 )
 # Either a list of two numbers, or one with a decimal comma.

@@ -4,13 +4,14 @@ from __future__ import annotations
 
 import functools
 import itertools
+import json
 from collections.abc import Iterable, Iterator, Sequence
 from dataclasses import replace
 from typing import TYPE_CHECKING
 
 from lakelog.errors import LakelogError
 from lakelog.ingest.columns import list_names
-from lakelog.ingest.files.detection import CsvSettings, detect_encoding, detect_json_layout, identify_header
+from lakelog.ingest.files.detection import CsvSettings, detect_json_layout, identify_header
 from lakelog.ingest.files.partitions import parse_folders
 from lakelog.ingest.files.tasks import decompress, get_codec
 from lakelog.ingest.inputs.opening import FileOptions, build_csv_settings, detect_format
@@ -122,7 +123,7 @@ def _identify_layout(file: File, form: str, settings: CsvSettings, contents: Con
             is_whole = len(head) < MAX_HEADER_BYTES
     if form == "csv":
         return identify_header(head, is_whole, file.name, settings)
-    return detect_json_layout(head), detect_encoding(head)
+    return detect_json_layout(head), json.detect_encoding(head).removesuffix("-sig")
 
 
 def split_batch(paths: Sequence[str], culprits: Iterable[str]) -> list[slice]:

@@ -139,7 +139,7 @@ def _read_csv(path: str, stream: SampledStream, settings: CsvSettings, limit: _L
         lambda record: limit.admit(len(record[2])), csv.parse_records(stream, layout, settings)
     )
     for batch in csv.build_batches(path, records, layout, settings):
-        for _, line, problem, _, _, *fields, note in zip(*batch.to_pydict().values(), strict=True):
+        for _, line, problem, _, _, _, *fields, note in zip(*batch.to_pydict().values(), strict=True):
             if problem:
                 raise lines.RecordError(f"line {line}: {problem}")
             rows.append(dict(zip(layout.names, fields, strict=True)))

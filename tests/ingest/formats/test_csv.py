@@ -35,6 +35,7 @@ def test_wrongly_encoded_header_is_reported() -> None:
             "problem": "is not utf-8 text: specify the encoding, for example encoding='cp1252'",
             "rest": True,
             "raw": None,
+            "doubt": None,
             "c0": None,
             "c1": None,
             "notes": None,

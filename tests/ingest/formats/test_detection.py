@@ -28,8 +28,15 @@ def read_csv(data, known=("id", "name"), path="a.csv", limit=10_000, **options):
     names = detect_csv_layout(data, True, path, settings).names
     batches = read_batches(path, io.BytesIO(data), names=names, of=path, settings=settings)
     rows = [row for batch in batches for row in batch.to_pylist()]
-    values = [f"{row['line']}: {row['problem']}" if row["problem"] else list(row.values())[5:-1] for row in rows]
+    values = [f"{row['line']}: {row['problem']}" if row["problem"] else list(row.values())[6:-1] for row in rows]
     return names, values, rows[-1]["notes"]
+
+
+def read_quoted(data, known):
+    """Read a file as it is, or with the option that settles a quoted field whose lines look like rows."""
+    found = read_csv(data, known)
+    is_ambiguous = any("If they are one record, specify quote='double'" in row for row in found[1])
+    return read_csv(data, known, quote="double") if is_ambiguous else found
 
 
 def read_json(data, limit=10_000):
@@ -68,7 +75,7 @@ def test_any_combination_of_layouts_gives_the_same_table(with_schema):
         text = newline.join(above + body) + rng.choice(["", newline])
         encoding = rng.choice(["utf-8", "utf-16-le", "utf-16-be", "utf-32-le"])
         mark = "\ufeff" if encoding != "utf-8" or rng.random() < 0.5 else ""
-        assert read_csv((mark + text).encode(encoding), names if with_schema else ())[:2] == (names, rows), (seed, text)
+        assert read_quoted((mark + text).encode(encoding), names if with_schema else ())[:2] == (names, rows), seed
 
 
 def test_plain_csv_is_never_reinterpreted():
@@ -78,7 +85,7 @@ def test_plain_csv_is_never_reinterpreted():
         rows = [[rng.choice([*PIECES, create_text(rng)]) for _ in names] for _ in range(rng.randint(1, 8))]
         text = io.StringIO()
         csv.writer(text).writerows([names, *rows])
-        assert read_csv(text.getvalue(), rng.choice([names, NAMES])) == (names, rows, None), (seed, text.getvalue())
+        assert read_quoted(text.getvalue(), rng.choice([names, NAMES])) == (names, rows, None), seed
 
 
 @pytest.mark.parametrize(
@@ -90,6 +97,8 @@ def test_plain_csv_is_never_reinterpreted():
         ("id,name\r1,a\r2,b\r", {}, "Detected CR line ends."),
         ("id,name\r\r\n1,a\r\r\n2,b", {}, None),
         ("id,name\n1,a\n2,b".encode("utf-16"), {}, "Detected the CSV encoding utf-16."),
+        ("id,name\n1,a\n2,b".encode("utf-16"), {"encoding": "cp1252"}, "Detected the CSV encoding utf-16."),
+        ("id,name\n1,a\n2,b".encode("utf-16-le"), {}, "Detected the CSV encoding utf-16-le."),
         ("sep=;\nid,name\n1,a\n2,b", {"delimiter": ","}, "Skipped 1 line above the CSV header."),
         ("Name\n# a, b\nid,name\n1,a\n2,b", {}, "Skipped 2 lines above the CSV header."),
         ("from,2026\nid,name\n1,a\n2,b", {"skip_lines": 1}, None),
@@ -132,8 +141,7 @@ def test_data_is_not_mistaken_for_layout(text, names, rows):
     [
         ("a;b|c\n1;2|3", {}, "ambiguous. Specify delimiter=';' or delimiter='|'"),
         ("id;name\n1;a", {"delimiter": ","}, "Use delimiter=';'"),
-        ("id,name\n1,a".encode("utf-16"), {"encoding": "utf-8"}, "is not utf-8 text"),
-        ("id,name\n1,a".encode("utf-16-le"), {}, "utf-16-le"),
+        ("id,name\n1,a".encode("utf-16-le"), {"encoding": "utf-8"}, "utf-16-le"),
         ("id,name\n1,a", {"skip_lines": 2}, "no header after the 2 skipped lines"),
         pytest.param(",".join(f"c{n}" for n in range(5000)), {}, "5,000 columns, and the limit is 4,096", id="wide"),
     ],

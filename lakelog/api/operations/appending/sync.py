@@ -23,7 +23,6 @@ from lakelog.ingest.files.name_dates import read_dump_time, split_date
 from lakelog.ingest.identity import expand_glob, normalize_path
 from lakelog.ingest.inputs.mapping import translate_mapping_errors
 from lakelog.ingest.inputs.opening import FileOptions, detect_format, list_paths
-from lakelog.ingest.options import Default
 from lakelog.ingest.request import Request
 from lakelog.latest.erasure import erased_keys
 from lakelog.latest.lookup import collect_keys
@@ -302,7 +301,7 @@ def _advise_on_source_file(topic: str, paths: list[str], files: FileOptions, map
         # Folders such as depot=north become columns only below a directory that is named.
         options["format"] = detect_format(paths, files.form)
         paths = [os.path.dirname(os.path.commonprefix(paths))]
-    given = {name: value for name, value in options.items() if value is not False and not isinstance(value, Default)}
+    given = {name: value for name, value in options.items() if value is not False}
     command = cli_hint("sync", topic, *paths, **given, confirm=True)
     return "If the dump is complete, " + choose_hint(
         "pass it to sync() with confirm=True and the source's options.", f"run {command}."

@@ -114,6 +114,12 @@ def sample_directory(
     unreadable = [file for file in files if file not in readable and get_codec(file.name) != "zip"]
     if len(unreadable) >= len(readable):
         raise errors[0]
+    if not any(found.names for found in readable.values()):
+        raise InvalidRequest(
+            f"{files[-1].path} is empty, so it has no columns to infer.",
+            effect=NOTHING_WRITTEN,
+            fix="Put a file with rows there.",
+        )
     for file in _find_unrelated_files(readable):
         errors.append(InvalidRequest(f"{file.path} has none of the columns of most other files."))
         del readable[file]
@@ -140,7 +146,14 @@ def sample_directory(
         rows = [row for found in group.values() for row in found.rows]
         schema = guess_columns(first.form, first.layout, rows, formats, keys)
         notes = tuple(dict.fromkeys(note for found in group.values() for note in found.notes))
-        return FileSample(schema, rows, {file.name: partial(open_group, group)}, notes, has_gaps=first.form == "ndjson")
+        return FileSample(
+            schema,
+            rows,
+            inputs={file.name: partial(open_group, group)},
+            warnings=notes,
+            has_gaps=first.form == "ndjson",
+            file_lengths=[len(found.rows) for found in group.values()],
+        )
 
     def sample_all(formats: ValueFormats) -> FileSample:
         return reduce(_combine_samples, (sample_group(group, formats) for group in groups.values()))
@@ -203,7 +216,10 @@ def _combine_samples(earlier: FileSample, later: FileSample) -> FileSample:
     warnings = tuple(dict.fromkeys((*earlier.warnings, *later.warnings)))
     has_gaps = earlier.has_gaps or later.has_gaps or set(renames.values()) != set(earlier.schema.names)
     inputs = {**earlier.inputs, **later.inputs}
-    return FileSample(build_struct(types), [*earlier.rows, *rows], inputs, warnings, has_gaps=has_gaps)
+    lengths = [*earlier.file_lengths, *later.file_lengths]
+    return FileSample(
+        build_struct(types), [*earlier.rows, *rows], inputs, warnings, has_gaps=has_gaps, file_lengths=lengths
+    )
 
 
 def _combine_types(first: DataType, second: DataType) -> DataType:

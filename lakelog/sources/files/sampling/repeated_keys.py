@@ -9,9 +9,12 @@ import io
 from collections.abc import Iterator, Mapping, Sequence
 from typing import TYPE_CHECKING, Any
 
+from lakelog.errors import NOTHING_WRITTEN, InvalidRequest
 from lakelog.ingest.columns import clean_name, fold_name
+from lakelog.ingest.files.detection import FOOTER
+from lakelog.ingest.files.dialects import BACKSLASH, NONE
 from lakelog.ingest.files.tasks import SampledStream
-from lakelog.model.hints import name_option, replace_hint
+from lakelog.model.hints import name_option, replace_hint, spell_option
 from lakelog.model.text import format_count
 from lakelog.sources.files.file_rows import FileRows, open_unpacked
 from lakelog.sources.files.listing import File
@@ -25,8 +28,12 @@ MAX_ROWS = 2_000_000
 BLOCK_BYTES = 8 << 20
 
 
-def check_keys(files: Mapping[File, FileRows], keys: Sequence[str]) -> list[str]:
-    """Return a warning if a key looks unique in the sampled rows of a file, but is not or may not be."""
+def check_keys(files: Mapping[File, FileRows], keys: Sequence[str], *, must_be_unique: bool) -> list[str]:
+    """Return a warning if a key looks unique in the sampled rows of a file, but is not or may not be.
+
+    Raises:
+        InvalidRequest: The key ``must_be_unique``, because it is a guess and nothing orders its rows, but repeats.
+    """
     bytes_left = MAX_BYTES
     rows_left = MAX_ROWS
     unchecked: list[str] = []
@@ -49,7 +56,12 @@ def check_keys(files: Mapping[File, FileRows], keys: Sequence[str]) -> list[str]
         if table is not None:
             rows_left -= len(table)
             if repeats := len(table) - len(table.group_by(table.column_names).aggregate([])):
-                return [f"{start}, but is repeated in {format_count(repeats, 'later row')}. {advice}"]
+                problem = f"{start}, but is repeated in {format_count(repeats, 'later row')}."
+                if must_be_unique:
+                    confirmation = spell_option("key_columns", ",".join(keys))
+                    fix = f"Name all columns that identify a row. If the last row of a key wins, add {confirmation}."
+                    raise InvalidRequest(problem, effect=NOTHING_WRITTEN, fix=fix)
+                return [f"{problem} {advice}"]
         if table is None or rows_left < 0:
             unchecked.append(f"{start}, but not all later rows were checked. {advice}")
     return unchecked[:1]
@@ -87,11 +99,14 @@ def _read_batches(data: Any, found: FileRows, names: Sequence[str]) -> Iterator[
     if layout := found.csv_layout:
         if layout.encoding != "utf-8":
             text = text.decode(layout.encoding).encode()
-        reading = csv.ReadOptions(
-            column_names=layout.header, skip_rows=layout.skip_lines + layout.has_header, block_size=BLOCK_BYTES
-        )
+        skipped = layout.skip_lines + layout.has_header + layout.has_ruler
+        reading = csv.ReadOptions(column_names=layout.header, skip_rows=skipped, block_size=BLOCK_BYTES)
         parsing = csv.ParseOptions(
-            delimiter=layout.delimiter, newlines_in_values=True, escape_char=layout.has_backslashes and "\\"
+            delimiter=layout.delimiter,
+            newlines_in_values=True,
+            quote_char=layout.quote != NONE and '"',
+            escape_char=(layout.has_backslashes or layout.escapes == BACKSLASH) and "\\",
+            invalid_row_handler=lambda row: "skip" if FOOTER.fullmatch(row.text) else "error",
         )
         types = dict.fromkeys(names, pyarrow.string())
         converting = csv.ConvertOptions(

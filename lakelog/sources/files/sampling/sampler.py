@@ -18,7 +18,7 @@ from lakelog.sources.files.deliveries import Delivery, take_inventory
 from lakelog.sources.files.described import describe_files
 from lakelog.sources.files.dumps import describe_last_dumps
 from lakelog.sources.files.parts import find_parts
-from lakelog.sources.files.sampling import layouts, reading, renamings, repeated_keys
+from lakelog.sources.files.sampling import layouts, reading, renamings, repeated_keys, text_options
 from lakelog.sources.files.sampling.reading import FileSample
 from lakelog.sources.files.settings import DirectorySettings
 from lakelog.sources.sample import Additions, Chosen, Proposal, Sample, Sampler
@@ -35,12 +35,15 @@ class DirectorySampler(Sampler[DirectorySettings]):
             reading.choose_files(self.source)
 
     def propose_reading(self, keys: Sequence[str], settled: Collection[str]) -> Proposal | None:
-        """Propose which files to read, and then where their records are."""
+        """Propose which files to read, where their records are, and how their text is written."""
         if self.source.decode:
             return None
         if "pattern" not in settled and (proposal := self._propose_pattern(keys)):
             return proposal
-        return None if "record_path" in settled else self._propose_record_path(keys)
+        if "record_path" not in settled and (proposal := self._propose_record_path(keys)):
+            return proposal
+        options = FileOptions.of(**self.source.files)
+        return text_options.propose_text_option(reading.choose_files(self.source), options, keys, settled)
 
     def _propose_pattern(self, keys: Sequence[str]) -> Proposal | None:
         """Select the topic's files if the directory holds several tables, or else stop with a pattern for each."""
@@ -105,12 +108,13 @@ class DirectorySampler(Sampler[DirectorySettings]):
         is_ordered = self.source.sync or self.source.mapping.preset or self.source.file_order
         # An old job without an ordering column lets the last file to arrive win, and its successor must agree with it.
         by_arrival = chosen.by_arrival and chosen.adopted_table is not None and not is_ordered
+        must_be_unique = chosen.is_key_guessed and not (chosen.order or chosen.by_arrival)
         return Additions(
             source={"file_order": name_order.ARRIVAL} if by_arrival else {},
             settings={ALIASES: format_aliases(aliases)} if aliases else {},
             warnings=[
                 *renamings.describe_renamings(self.topic, sample.renamings),
-                *repeated_keys.check_keys(sample.files, self._trace(chosen.keys)),
+                *repeated_keys.check_keys(sample.files, self._trace(chosen.keys), must_be_unique=must_be_unique),
             ],
         )
 
