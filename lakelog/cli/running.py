@@ -31,14 +31,19 @@ From = Annotated[
 
 def append_from(call: CommandContext, topic: str, locations: Sequence[str], inputs: Inputs) -> None:
     """Append new data from a topic's sources."""
+    from lakelog.project.differences import require_applied
     from lakelog.sources.append import append_unless_paused
 
-    sources = select_sources(call.settings(), topic, locations, inputs)
+    settings = call.settings()
+    sources = select_sources(settings, topic, locations, inputs)
     lake = call.lake([topic], writing=True, sources=sources)
+    opened = lake.topic(topic)
+    for warning in require_applied(settings, opened._context, lambda: lake):
+        output.print_message(f"Warning: {warning}")
     with show_progress(
         f"{topic}: appending from {format_count(len(sources), 'source')}", lake.spark, of="files"
     ) as on_progress:
-        done = append_unless_paused(lake.topic(topic), sources, on_progress=on_progress)
+        done = append_unless_paused(opened, sources, on_progress=on_progress)
     if call.json:
         return output.print_json({"topic": topic, "sources": [one.to_dict() for one in done]})
     for one in done:

@@ -237,6 +237,11 @@ def configure_hint(topic: str, setting: str, value: str) -> str:
     return command_hint(f"lake.topic({topic!r}).configure({change!r})", "topic configure", topic, set=change)
 
 
+def backfill_hint(topic: str) -> str:
+    """Return the call or command that builds a topic again from its declaration."""
+    return command_hint(f"lake.backfill(config, topic={topic!r})", "backfill", topic)
+
+
 def copy_hint(topic: str | None = None, **options: object) -> str:
     """Return the call or command that copies a topic with these options."""
     topic = topic or get_hinted_topic()

@@ -50,7 +50,7 @@ from typing import TYPE_CHECKING, Any
 
 from lakelog.errors import InvalidConfig, InvalidRequest, LakelogError, extend_message
 from lakelog.ingest.messages.credentials import REFERENCE
-from lakelog.model.config import SETTINGS, TopicConfig, did_you_mean, parse
+from lakelog.model.config import SETTINGS, did_you_mean
 from lakelog.model.declarations import TopicDeclaration
 from lakelog.model.environment import PREFIX, expand, expand_locations
 from lakelog.model.hints import command_hint
@@ -61,7 +61,7 @@ from lakelog.model.toml_tables import SettingType, flatten_table, validate_table
 from lakelog.model.transform import TRANSFORM_ARGS
 from lakelog.project.after import parse_after
 from lakelog.project.session_config import parse_session_config
-from lakelog.project.topic_sources import PublishedTables
+from lakelog.project.topic_sources import PublishedTables, locate_published
 from lakelog.publishing import target
 from lakelog.sources.configured import Lookup, Source, parse_source, parse_sources
 from lakelog.sources.databases.config import Database, parse_database
@@ -79,7 +79,6 @@ if TYPE_CHECKING:
     from pyspark.sql import SparkSession
 
     from lakelog.api.base_lake import BaseLake
-    from lakelog.api.topic import Topic
 
 CONFIG_FILE = "lakelog.toml"
 # What messages call a configuration that was passed as a mapping.
@@ -152,7 +151,8 @@ class Settings:
     foreign: Mapping[str, InvalidConfig] = field(default_factory=dict, compare=False)
 
     @property
-    def _name(self) -> str:
+    def origin(self) -> str:
+        """The name of the file or the mapping in messages."""
         return MAPPING_NAME if self.is_mapping else str(self.file)
 
     @property
@@ -216,7 +216,7 @@ class Settings:
         """Describe where a topic's sources were looked up, for use in error messages."""
         hint = did_you_mean(topic, self.sources)
         if self.is_mapping:
-            return Lookup(None, None if topic in self.sources else f'{self._name}["topics"] has no {topic!r}.{hint}')
+            return Lookup(None, None if topic in self.sources else f'{self.origin}["topics"] has no {topic!r}.{hint}')
         if self.file is None:
             return Lookup(
                 None, f"No {CONFIG_FILE} was found in {Path.cwd()} or above. Run from its directory, or pass --config."
@@ -258,24 +258,14 @@ class Settings:
         missing = [name for name in self.sources if name not in known]
         declared = {name for name, declaration in self.topics.items() if declaration.key}
         return [
-            f"{self._name}: there is no topic {name} in {self.root}."
+            f"{self.origin}: there is no topic {name} in {self.root}."
             + (f" Create it with {self.apply_hint}." if name in declared else did_you_mean(name, known))
             for name in missing
         ]
 
-    def describe_unapplied(self, topic: Topic) -> str:
-        """Return a warning if a topic lacks declared settings, as after an edit or a move of the file, or else ""."""
-        if topic.name not in self.topics:
-            return ""
-        try:
-            declared = parse(self.topics[topic.name].settings)
-        except InvalidConfig as error:
-            return f"{self._name}: topics.{topic.name}: {error}"
-        wanted = TopicConfig(declared)
-        actual = topic.config
-        stale = ", ".join(f"{name}={actual.text(name)}" for name in declared if actual.text(name) != wanted.text(name))
-        fix = f"Run {self.apply_hint}, or edit the {'mapping' if self.is_mapping else 'file'}."
-        return stale and f"{topic.name} runs with {stale}, unlike {self._name}. {fix}"
+    def locate_published(self, topic: str) -> TableRef | None:
+        """Return the published table of a topic, as far as the file tells."""
+        return locate_published(self.topics, topic, self.lake_root())
 
     def open_session(self) -> SparkSession:
         """Return the Databricks, spark-submit or active session, or start a local one with these settings."""
@@ -411,7 +401,8 @@ def _parse_content(content: Mapping[str, Any], origin: _Origin, *, root: str | N
         tables = [published.replace_topic(entry, name, f"{where}[{index}]") for index, entry in enumerate(entries)]
         sources[name] = parse_sources(tables, where=where, folder=origin.folder)
         describe_sources = functools.partial(_describe_sources, sources[name])
-        declarations[name] = replace(declarations[name], describe_sources=describe_sources)
+        follows_types = any(isinstance(source, JdbcSource) for source in sources[name])
+        declarations[name] = replace(declarations[name], follows_types=follows_types, describe_sources=describe_sources)
         if named := published.locate_named(entries):
             upstream[name] = named
         if error := published.find_foreign(entries, where):

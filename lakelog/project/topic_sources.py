@@ -52,7 +52,7 @@ class PublishedTables:
             raise InvalidConfig(f"{setting}: {name} cannot read itself.", fix="Name another topic.", setting=setting)
         if not self.root:
             raise InvalidConfig(f"{setting} needs the lake's root.", fix="Set root, or pass --root.", setting=setting)
-        table = self._locate(name, self.root)
+        table = locate_published(self.topics, name, self.root)
         if table is None:
             raise InvalidConfig(
                 f"{setting}: {name} has no published table to read.",
@@ -67,8 +67,12 @@ class PublishedTables:
 
     def locate_named(self, entries: list[Any]) -> dict[str, TableRef]:
         """Return the table that is read for each topic that valid entries name."""
-        names = [entry[TOPIC] for entry in entries if isinstance(entry, Mapping) and TOPIC in entry]
-        return {name: table for name in names if self.root and (table := self._locate(name, self.root))}
+        tables = {}
+        for entry in entries:
+            if isinstance(entry, Mapping) and TOPIC in entry and self.root:
+                if table := locate_published(self.topics, entry[TOPIC], self.root):
+                    tables[entry[TOPIC]] = table
+        return tables
 
     def find_foreign(self, entries: list[Any], where: str) -> InvalidConfig | None:
         """Return the error for a source that spells out a topic's table in the file's lake, if another is in use."""
@@ -81,8 +85,8 @@ class PublishedTables:
             location = resolve_root(written, self.folder)
             table = TableRef(path=location) if "/" in location else TableRef(name=tuple(location.split(".")))
             for name in self.topics:
-                is_in_own_lake = target.is_same(table, self._locate(name, self.own_root))
-                if is_in_own_lake and not target.is_same(table, self._locate(name, self.root)):
+                is_in_own_lake = target.is_same(table, locate_published(self.topics, name, self.own_root))
+                if is_in_own_lake and not target.is_same(table, locate_published(self.topics, name, self.root)):
                     return InvalidConfig(
                         f"{where}[{index}] reads {written}, which is {name} in the lake {self.own_root}, but the lake"
                         f" in use is {self.root}.",
@@ -93,8 +97,10 @@ class PublishedTables:
                     )
         return None
 
-    def _locate(self, name: str, root: str) -> TableRef | None:
-        text = str(self.topics.get(name, TopicDeclaration()).settings.get(CURRENT.setting, True))
-        if text.lower() in ("true", "false"):
-            text = text.lower()
-        return target.resolve(None, root, name, text, CURRENT)
+
+def locate_published(topics: Mapping[str, TopicDeclaration], name: str, root: str) -> TableRef | None:
+    """Return the table that a topic is declared to publish to, or else the one beside it."""
+    text = str(topics.get(name, TopicDeclaration()).settings.get(CURRENT.setting, True))
+    if text.lower() in ("true", "false"):
+        text = text.lower()
+    return target.resolve(None, root, name, text, CURRENT)

@@ -3,13 +3,13 @@
 from __future__ import annotations
 
 import contextlib
-from collections.abc import Callable, Collection
+from collections.abc import Callable, Collection, Mapping, Sequence
 from dataclasses import replace
 
 from lakelog.api.base_lake import BaseLake
-from lakelog.api.operations.topics.declarations import apply_declarations
-from lakelog.errors import InvalidConfig, NotFound
-from lakelog.model.declarations import Applied
+from lakelog.api.operations.topics.declarations import apply_declarations, plan_declarations, require_applicable
+from lakelog.errors import InvalidConfig, LakelogError, NotFound
+from lakelog.model.declarations import Applied, TopicDeclaration
 from lakelog.project.after import require_known
 from lakelog.project.settings import Settings
 from lakelog.run.engines import Engines
@@ -61,11 +61,16 @@ def prepare_databases(
 
 
 def apply_settings(lake: BaseLake, settings: Settings, topic: str | None, *, dry_run: bool) -> Applied:
-    """Create or update the declared topics and those of the databases, or only one of them."""
+    """Create or update the declared topics and those of the databases, or only one of them.
+
+    Raises:
+        InvalidConfig: A declaration cannot be applied, or a dry run finds that a run would fail. The error of a dry run
+            has the plan as its only result.
+    """
     if not settings.databases:
         _require_lookups(lake, settings, settings.topics, topic)
     if not settings.databases or topic in settings.topics:
-        return apply_declarations(lake, settings.select_topics(topic), dry_run=dry_run)
+        return _apply(lake, settings, settings.select_topics(topic), dry_run=dry_run)
     engines = Engines.of(lake)
     unfinished = {} if dry_run else rebuild.finish_interrupted(lake, engines.list_running_elsewhere)
     if error := next(iter(unfinished.values()), None) if topic is None else rebuild.find_failure(topic, unfinished):
@@ -81,8 +86,33 @@ def apply_settings(lake: BaseLake, settings: Settings, topic: str | None, *, dry
         if topic not in declarations:
             raise InvalidConfig(f"{settings.lookup(topic).missing} No table of its databases has that topic either.")
         declarations = {topic: declarations[topic]}
-    applied = apply_declarations(lake, declarations, dry_run=dry_run)
-    return replace(applied, databases=[plan.build_report() for plan in plans])
+    return _apply(lake, settings, declarations, dry_run=dry_run, databases=plans)
+
+
+def _apply(
+    lake: BaseLake,
+    settings: Settings,
+    declarations: Mapping[str, TopicDeclaration],
+    *,
+    dry_run: bool,
+    databases: Sequence[DatabasePlan] = (),
+) -> Applied:
+    from lakelog.project.plan import complete_plan, note_stale_rows
+
+    reports = [plan.build_report() for plan in databases]
+    if not dry_run:
+        changes = apply_declarations(lake, declarations, dry_run=False).topics
+        return Applied(lake.root, False, [note_stale_rows(lake, settings, change) for change in changes], reports)
+    planned = Applied(lake.root, True, complete_plan(lake, settings, plan_declarations(lake, declarations)), reports)
+    try:
+        require_applicable(planned.topics)
+        for plan in databases:
+            if plan.error is not None:
+                raise plan.error
+    except LakelogError as error:
+        error.results = [planned]
+        raise
+    return planned
 
 
 def _require_lookups(lake: BaseLake, settings: Settings, declared: Collection[str], only: str | None) -> None:

@@ -11,15 +11,15 @@ from os import PathLike
 from typing import TYPE_CHECKING, NamedTuple
 
 from lakelog.api.base_lake import BaseLake, system_clock
-from lakelog.errors import NOTHING_WRITTEN, InvalidRequest, LakelogError, NotFound, Refused, TopicNotFound
+from lakelog.errors import InvalidRequest, LakelogError, NotFound, TopicNotFound
 from lakelog.model.arguments import is_int
 from lakelog.model.durations import parse_duration_ms
 from lakelog.model.hints import command_hint, name_option, spell_option
 from lakelog.model.snapshot_id import check_name
-from lakelog.model.targets import TABLE_SETTINGS
 from lakelog.model.text import choose_hint, hints_for_topic
 from lakelog.model.warning import warn
 from lakelog.project.after import require_known
+from lakelog.project.differences import require_applied, require_upstream
 from lakelog.project.settings import Settings
 from lakelog.project.source_options import select_sources
 from lakelog.run.engines import Engines, open_native
@@ -30,7 +30,6 @@ from lakelog.run.run import QUIET, RunRequest, Watcher
 from lakelog.run.run_all import RunSummary
 from lakelog.run.workload import is_little_work
 from lakelog.sources.protocol import Source
-from lakelog.storage.home import is_same_location
 from lakelog.storage.local_spark.log_store import LOCAL_LOG_STORE
 from lakelog.storage.session import has_launcher, is_running
 
@@ -148,8 +147,10 @@ def prepare_run(
     def check_applied(topic: Topic) -> None:
         if undeclared := [name for name in after.get(topic.name, ()) if name not in sources]:
             require_known(topic.name, undeclared, [*sources, *engines.cheapest.topics()])
-        _require_table_in_project(settings, topic)
-        if warning := settings.describe_unapplied(topic):
+        context = topic._context
+        if context.pause is None:
+            require_upstream(settings, topic.name, lambda name: engines.open_topic(name)._context)
+        for warning in require_applied(settings, context, engines.start_spark):
             with engines.starting:
                 warn(warning)
 
@@ -167,29 +168,6 @@ def prepare_run(
         for name, listed in sources.items()
     ]
     return PreparedRun(engines, requests, plans)
-
-
-def _require_table_in_project(settings: Settings, topic: Topic) -> None:
-    """Reject a project that has its own lake and published table, but would publish to that of its former place."""
-    root = settings.get_local_directory() if settings.root else None
-    if settings.file is None or root is None or topic.name not in settings.topics:
-        return
-    folder = settings.file.parent.resolve()
-    for setting in TABLE_SETTINGS:
-        declared = str(settings.topics[topic.name].settings.get(setting, ""))
-        stored = topic.config.text(setting)
-        if not root.resolve().is_relative_to(folder) or not declared.startswith(f"{folder}/"):
-            continue
-        former = stored.removesuffix(declared.removeprefix(str(folder)))
-        if former != stored and not former.startswith(f"{folder}/") and not is_same_location(former, str(folder)):
-            raise Refused(
-                f"{topic.name} would publish to {stored}, but {settings.file} names {declared}. The project was"
-                " probably copied or moved.",
-                effect=NOTHING_WRITTEN,
-                fix=f"Run {settings.apply_hint}.",
-                name="TABLE_NOT_MANAGED",
-                table=stored,
-            )
 
 
 def explain_failure(settings: Settings, caller: Caller, topic: str | None, caught: BaseException) -> LakelogError:

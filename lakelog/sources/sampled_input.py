@@ -5,19 +5,20 @@ from __future__ import annotations
 import contextlib
 from collections.abc import Iterator, Sequence
 from dataclasses import replace
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, Any
 
 from lakelog.errors import LakelogError
 from lakelog.ingest.columns import list_names
 from lakelog.ingest.inputs.mapping import translate_mapping_errors
 from lakelog.ingest.inputs.opening import FileOptions
 from lakelog.ingest.inputs.tabular import TabularInput
+from lakelog.ingest.messages.kafka import DerivedTopic
 from lakelog.ingest.request import RecordSource
 from lakelog.ingest.transforms.applying import open_records
 from lakelog.ingest.transforms.volatile import SAMPLE_ROWS
 from lakelog.model.records import Types
 from lakelog.sources.protocol import Source
-from lakelog.sources.sample import Sample
+from lakelog.sources.sample import Sample, Sampler
 from lakelog.storage import tables
 
 if TYPE_CHECKING:
@@ -35,15 +36,25 @@ def skip_unreadable(source: Source) -> Iterator[None]:
 def open_sample(spark: SparkSession, name: str, source: Source, types: Types) -> Iterator[TabularInput | RecordSource]:
     """Yield an input for each layout in the sample of a source of the topic ``name``."""
     sampler = source.create_sampler(name, lambda: spark)
-    sample = sampler.read(list(source.mapping.trace_columns(dict.fromkeys(list_names("key", types.key)))), ())
+    yield from open_layouts(sampler, read_sample(sampler, types), types)
+
+
+def read_sample(sampler: Sampler[Any], types: Types) -> Sample | DerivedTopic:
+    """Sample a source for a topic with these types. Raises `InvalidRequest` if it has nothing to sample."""
+    return sampler.read(list(sampler.source.mapping.trace_columns(dict.fromkeys(list_names("key", types.key)))), ())
+
+
+def open_layouts(
+    sampler: Sampler[Any], sample: Sample | DerivedTopic, types: Types
+) -> Iterator[TabularInput | RecordSource]:
+    """Yield an input for each layout in a sample, after the source's transform."""
     if not isinstance(sample, Sample):
         return
-    if source.transform is None:
+    if sampler.source.transform is None:
         yield from sampler.open_inputs(sample).values()
         return
-    # Only adoptions and comparisons with an old job look at a source in this way.
     for deliveries in sampler.open_deliveries(sample, is_adopted=True).values():
-        yield open_records(spark, replace(deliveries, max_rows=SAMPLE_ROWS), FileOptions(), types)
+        yield open_records(sampler.start_spark(), replace(deliveries, max_rows=SAMPLE_ROWS), FileOptions(), types)
 
 
 def has_tombstone_column(spark: SparkSession, name: str, sources: Sequence[Source], types: Types) -> bool:

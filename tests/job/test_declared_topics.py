@@ -12,7 +12,6 @@ from pyspark.sql.types import ArrayType, IntegerType, LongType
 
 from jobs import apply, run
 from lakelog import Conflict, GateFailed, InvalidConfig, TopicNotFound
-from lakelog.model import config
 from lakelog.model.widening import build_struct, order_fields
 from lakelog.project.settings import Settings, load
 from tests.tables import read_versions
@@ -120,18 +119,6 @@ def test_new_fields_come_last_at_every_depth():
     expected = "struct<a:bigint,items:array<struct<x:bigint,y:bigint>>,b:bigint>"
     assert order_fields(wider, current).simpleString() == expected
     assert order_fields(LongType(), IntegerType()) == LongType()
-
-
-def test_paths_from_before_a_move_are_reported(tmp_path):
-    (tmp_path / "old").mkdir()
-    (tmp_path / "old/lakelog.toml").write_text(
-        '[topics.a.settings]\n"publish.table" = "./out"\n"history.keep" = true\n"segment.ms" = 1000\n'
-    )
-    before = load(folder=tmp_path / "old")
-    topic = SimpleNamespace(name="a", config=config.TopicConfig(config.parse(before.topics["a"].settings)))
-    assert before.describe_unapplied(topic) == ""
-    after = load(folder=(tmp_path / "old").rename(tmp_path / "new"))
-    assert after.describe_unapplied(topic).startswith(f"a runs with publish.table={tmp_path}/old/out, unlike")
 
 
 def test_settings_are_relative_to_the_file(toml, tmp_path, monkeypatch):

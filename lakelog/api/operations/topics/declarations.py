@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Mapping
+from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field
 from typing import TYPE_CHECKING
 
@@ -11,27 +11,26 @@ from lakelog.api.binding.lake_table import LakeTable
 from lakelog.api.operations.topics.configuration import PUBLISHED_COLUMN_SETTINGS, require_publishable
 from lakelog.api.operations.topics.inheritance import Inheritance, find_interrupted
 from lakelog.api.operations.topics.lifecycle import create_topic, omit_setting_warnings, remove_remains
-from lakelog.errors import Invalid, InvalidConfig, LakelogError, Refused, extend_message
+from lakelog.errors import Invalid, InvalidConfig, LakelogError, LogIncomplete, Refused, extend_message
 from lakelog.ingest.inputs.fitting import keep_widened
 from lakelog.latest import kept_history
 from lakelog.maintenance import configure
 from lakelog.metadata.progress import read_progress
 from lakelog.model import config, soft_deletes
 from lakelog.model.column_settings import validate_flag
-from lakelog.model.declarations import CREATE, NONE, UPDATE, Applied, TopicChange, TopicDeclaration
-from lakelog.model.hints import cli_hint, copy_hint, rebuild_hint, spell_option
+from lakelog.model.declarations import BACKFILL, CREATE, INVALID, NONE, UPDATE, Applied, TopicChange, TopicDeclaration
+from lakelog.model.hints import backfill_hint
 from lakelog.model.names import TableRef, check_topic_name
 from lakelog.model.ordering import OrderingRule
 from lakelog.model.records import Types, format_ddl, list_flat_columns
-from lakelog.model.targets import TARGETS, follows_name
-from lakelog.model.toml_text import format_key, format_value
+from lakelog.model.topic_log import TopicLog
+from lakelog.model.type_text import list_leaves, list_narrowed
 from lakelog.model.warning import log_warning
 from lakelog.model.widening import add_fields, advise_on_views, order_fields, plan_type_changes
 from lakelog.publishing import target
 from lakelog.snapshots import retention
 from lakelog.storage import frames, own_session
 from lakelog.storage.local_spark.crashes import translate_crashes
-from lakelog.storage.table_properties import COPIED
 
 if TYPE_CHECKING:
     from lakelog.api.base_lake import BaseLake
@@ -44,6 +43,7 @@ class _Plan:
     change: TopicChange
     pending: TopicDeclaration
     comments: Mapping[str, str] = field(default_factory=dict)
+    rebuilds: bool = False
 
 
 def apply_declarations(lake: BaseLake, declarations: Mapping[str, TopicDeclaration], *, dry_run: bool) -> Applied:
@@ -52,26 +52,67 @@ def apply_declarations(lake: BaseLake, declarations: Mapping[str, TopicDeclarati
     Raises:
         InvalidConfig: Some declarations cannot be applied. The error lists all of them, and nothing was written.
     """
-    table = LakeTable(lake.spark, lake.root)
-    listed = [] if table.properties() is None else lake.topics()
-    interrupted = {name: saved for name in declarations if (saved := find_interrupted(lake._context, name))}
-    existing = [name for name in declarations if name in listed and name not in interrupted]
-    defaults = table.defaults()
-    plans = []
-    errors = {}
-    for name, declared in declarations.items():
-        try:
-            if name in interrupted:
-                _require_inherited_tables(lake, name, declared, interrupted[name])
-            plans.append((_plan_update if name in existing else _plan_creation)(lake, name, declared, defaults))
-        except (Invalid, Refused) as error:
-            errors[name] = str(error)
-    if errors:
-        reasons = " ".join(f"topics.{name}: {reason}" for name, reason in errors.items())
-        raise InvalidConfig(f"No topic was changed. {reasons}", topics=errors)
+    plans = _plan(lake, declarations)
+    require_applicable([plan.change for plan in plans])
     if not dry_run:
         _execute(lake, [plan for plan in plans if plan.change.action != NONE])
     return Applied(lake.root, dry_run, [plan.change for plan in plans])
+
+
+def plan_declarations(lake: BaseLake, declarations: Mapping[str, TopicDeclaration]) -> list[TopicChange]:
+    """Say what `apply_declarations` would do to each topic, or why it cannot. Writes nothing."""
+    return [plan.change for plan in _plan(lake, declarations)]
+
+
+def require_applicable(changes: Sequence[TopicChange]) -> None:
+    """Raise `InvalidConfig` with the errors of all topics, if there are any."""
+    if errors := {change.topic: " ".join(change.errors) for change in changes if change.errors}:
+        reasons = " ".join(f"topics.{name}: {reason}" for name, reason in errors.items())
+        raise InvalidConfig(f"No topic was changed. {reasons}", topics=errors)
+
+
+def describe_planned_log(lake: BaseLake, name: str, declared: TopicDeclaration, action: str) -> TopicLog:
+    """Describe a topic as it will be after a planned action. One that is to be built has no id."""
+    defaults = LakeTable(lake.spark, lake.root).defaults()
+    current = None if action == CREATE else TopicContext(lake.spark, lake.root, name, lake.clock, lambda: defaults)
+    settings = config.TopicConfig(
+        {**(current.settings if current else {}), **config.parse(declared.settings)}, defaults
+    )
+    types = {}
+    for side, text in (("key", declared.key), ("value", declared.value)):
+        if current is not None and (text is None or (side == "key" and action != BACKFILL)):
+            types[side] = getattr(current.types, side)
+        else:
+            types[side] = frames.parse_type(lake.spark, str(text), what=side)
+    if current is not None:
+        widened = keep_widened(types["value"], current.types.value, declared.list_inferred(settings))
+        types["value"] = add_fields(widened, current.types.value)
+    return TopicLog(
+        name=name,
+        root=lake.root,
+        uuid=current.uuid if current and action != BACKFILL else "",
+        spark=own_session.resolve(lake.spark),
+        table=TableRef.of(lake.root, name, "bronze"),
+        silver=TableRef.of(lake.root, name, "silver"),
+        types=Types(**types),
+        partitions=declared.partitions or (current.partitions if current else 1),
+        config=settings,
+        rule=OrderingRule.from_config(settings),
+    )
+
+
+def _plan(lake: BaseLake, declarations: Mapping[str, TopicDeclaration]) -> list[_Plan]:
+    table = LakeTable(lake.spark, lake.root)
+    listed = [] if table.properties() is None else lake.topics()
+    defaults = table.defaults()
+    plans = []
+    for name, declared in declarations.items():
+        exists = find_interrupted(lake._context, name) is None and name in listed
+        try:
+            plans.append((_plan_update if exists else _plan_creation)(lake, name, declared, defaults))
+        except (Invalid, Refused) as error:
+            plans.append(_Plan(TopicChange(name, INVALID, {}, [], [], errors=[str(error)]), declared))
+    return plans
 
 
 def check_creation(lake: BaseLake, name: str, declared: TopicDeclaration) -> None:
@@ -102,29 +143,37 @@ def _plan_update(lake: BaseLake, name: str, declared: TopicDeclaration, defaults
     context = TopicContext(lake.spark, lake.root, name, lake.clock, lambda: defaults)
     log = context.log
     stored = context.settings
-    settings = config.parse(declared.settings)
-    if declared.key is not None:
-        key = frames.parse_type(lake.spark, declared.key, what="key")
-        _require_unchanged(name, "key", log.types.key.simpleString(), key.simpleString())
-    _require_unchanged(name, "partitions", log.partitions, declared.partitions or log.partitions)
-    for setting in [setting for setting in settings if config.SETTINGS[setting].fixed]:
-        _require_unchanged(name, setting, log.config.text(setting), settings.pop(setting))
-    kept_tables = _find_inherited_tables(lake, name, stored, settings) if COPIED in context.properties else {}
-    settings = {setting: text for setting, text in settings.items() if setting not in kept_tables}
+    parsed = config.parse(declared.settings)
+    settings = {setting: text for setting, text in parsed.items() if not config.SETTINGS[setting].fixed}
     after, changed = config.apply_changes(stored, settings, defaults)
-    changes = {setting: {"from": stored.get(setting), "to": text} for setting, text in changed.items()}
+    rule = OrderingRule.from_config(after)
     kept = [f"{setting}={text}" for setting, text in stored.items() if setting not in declared.settings]
+    changes = _compare_fixed(log, declared, parsed)
+    obstacles = [f"{item} cannot change from {pair['from']} to {pair['to']}" for item, pair in changes.items()]
+    changes |= {setting: {"from": stored.get(setting), "to": text} for setting, text in changed.items()}
 
     value = log.types.value
     if declared.value is not None:
         wanted = frames.parse_type(lake.spark, declared.value, what="value")
-        wanted = keep_widened(wanted, log.types.value, after.names(config.INFERRED))
-        value = add_fields(wanted, log.types.value)
-        list_flat_columns(log.types.key, value)
+        wanted = keep_widened(wanted, log.types.value, declared.list_inferred(after))
+        value = wanted if "key" in changes else add_fields(wanted, log.types.value)
         kept += [".".join(change.path) for change in plan_type_changes(wanted, value)]
-        if plan_type_changes(log.types.value, value):
+        # Under a new key, columns move between key and value.
+        narrowed = [] if "key" in changes else list_narrowed(log.types.value, value)
+        obstacles += narrowed
+        if not obstacles and plan_type_changes(log.types.value, value):
             value = order_fields(value, log.types.value)
+        if list_leaves(value) != list_leaves(log.types.value):
             changes["value"] = {"from": log.types.value.simpleString(), "to": value.simpleString()}
+    key = log.types.key if declared.key is None else frames.parse_type(lake.spark, declared.key, what="key")
+    list_flat_columns(key, value)
+    rule.version_type(value)
+    if not obstacles:
+        obstacles += _check_order(log, rule)
+    notes = list(after.warnings().values())
+    if obstacles:
+        error = f"{'; '.join(obstacles)}. Run {backfill_hint(name)}, or declare what the topic has."
+        return _Plan(TopicChange(name, BACKFILL, changes, kept, notes, backfill=obstacles, errors=[error]), declared)
 
     comments = frames.parse_comments(lake.spark, key=declared.key, value=declared.value)
     for column, comment in comments.items():
@@ -132,66 +181,37 @@ def _plan_update(lake: BaseLake, name: str, declared: TopicDeclaration, defaults
             changes[f"comment on {column}"] = {"from": log.comments.get(column), "to": comment}
     if {"value", *PUBLISHED_COLUMN_SETTINGS}.intersection(changes):
         require_publishable(log, after, value)
-
-    rule = OrderingRule.from_config(after)
-    notes = list(after.warnings().values())
-    rule.version_type(value)
-    for setting, kept_table in kept_tables.items():
-        kept.append(f"{setting}={stored[setting]}")
-        move = cli_hint("topic configure", name, f"{setting}=...")
-        notes.append(
-            f"{name} keeps publishing to {kept_table}, which it took over as a copy. Declare that as its"
-            f" {setting}, or move it with {move}."
-        )
     if changed:
         kept_history.require_kept(log, after, changed)
-        configure.validate_rule_change(log, rule)
         retention.require_sufficient_retention(log, after, now=lake.clock())
-    if rule != log.rule and not (merged := read_progress(log)).empty and merged.rule != rule:
-        notes.append(f"Once the ordering rule is {rule}, merges fail until you run {rebuild_hint(name)}.")
+    rebuilds = rule != log.rule and not (merged := read_progress(log)).empty and merged.rule != rule
+    if rebuilds:
+        notes.append(f"The ordering rule becomes {rule}, so the latest table is built again from the whole log.")
     pending = TopicDeclaration(value=format_ddl(value) if "value" in changes else None, settings=changed)
-    return _Plan(TopicChange(name, UPDATE if changes else NONE, changes, kept, notes), pending, comments)
+    return _Plan(TopicChange(name, UPDATE if changes else NONE, changes, kept, notes), pending, comments, rebuilds)
 
 
-def _find_inherited_tables(
-    lake: BaseLake, name: str, stored: Mapping[str, str], declared: Mapping[str, str]
-) -> dict[str, TableRef]:
-    """Return, by setting, a copy's tables that a declared value would abandon because it follows the topic's name."""
-    tables = {}
-    for kind in TARGETS:
-        stored_text = stored.get(kind.setting, "")
-        declared_text = declared.get(kind.setting, "")
-        if follows_name(declared_text) and not follows_name(stored_text):
-            table = target.resolve(lake.spark, lake.root, name, stored_text, kind)
-            wanted = target.resolve(lake.spark, lake.root, name, declared_text, kind)
-            if table is not None and not target.is_same(table, wanted):
-                tables[kind.setting] = table
-    return tables
+def _compare_fixed(
+    log: TopicLog, declared: TopicDeclaration, settings: Mapping[str, str]
+) -> dict[str, dict[str, str | None]]:
+    """Return the differences in what is fixed when a topic is created."""
+    pairs = {"partitions": (str(log.partitions), str(declared.partitions or log.partitions))}
+    if declared.key is not None:
+        key = frames.parse_type(log.spark, declared.key, what="key")
+        pairs["key"] = (log.types.key.simpleString(), key.simpleString())
+    for setting, text in settings.items():
+        if config.SETTINGS[setting].fixed:
+            pairs[setting] = (log.config.text(setting), text)
+    return {item: {"from": actual, "to": wanted} for item, (actual, wanted) in pairs.items() if actual != wanted}
 
 
-def _require_inherited_tables(lake: BaseLake, name: str, declared: TopicDeclaration, saved: Inheritance) -> None:
-    """Refuse to complete the replacement of a copy with a declaration that would abandon the tables that it took over.
-
-    Keeping them would not be enough: the new topic is no copy, so the next ``apply`` would move them.
-    """
-    if not saved.is_copy:
-        return
-    if tables := _find_inherited_tables(lake, name, saved.settings, config.parse(declared.settings)):
-        lines = [f"{format_key(setting)} = {format_value(saved.settings[setting])}" for setting in tables]
-        raise InvalidConfig(
-            "its replacement was interrupted, and these settings would stop it from publishing to"
-            f" {' and '.join(map(str, tables.values()))}, which it took over as a copy. Repeat the init with"
-            f" {spell_option('replace')}, or declare {' and '.join(lines)}."
-        )
-
-
-def _require_unchanged(topic: str, item: str, actual: object, declared: object) -> None:
-    if actual != declared:
-        option = {item: declared} if item in ("key", "partitions") else {"settings": {item: declared}}
-        raise InvalidConfig(
-            f"{item} cannot change from {actual} to {declared}. Declare the current value, or copy the topic"
-            f" with {copy_hint(topic, **option)}."
-        )
+def _check_order(log: TopicLog, rule: OrderingRule) -> list[str]:
+    """Say why the latest table cannot be built again under another ordering rule."""
+    try:
+        configure.validate_rule_change(log, rule)
+    except LogIncomplete:
+        return [f"the order cannot change from {log.rule} to {rule}, because the log no longer has all records"]
+    return []
 
 
 def _execute(lake: BaseLake, plans: list[_Plan]) -> None:
@@ -207,6 +227,8 @@ def _execute(lake: BaseLake, plans: list[_Plan]) -> None:
                 for advice in advise_on_views(former_type, topic.types.value):
                     log_warning("%s: %s", name, advice)
                 configure.add_comments(topic.log, plan.comments)
+                if plan.rebuilds:
+                    topic.merge(rebuild=True)
             else:
                 inherited = find_interrupted(lake._context, name) or Inheritance()
                 remove_remains(lake._context, name)
