@@ -114,7 +114,8 @@ sources = [{topic = "orders", select = "id, qty"}]
 def test_plan_says_what_a_run_would_do(spark, cli, tmp_path, monkeypatch):
     monkeypatch.chdir(tmp_path)
     Path("in").mkdir()
-    Path("in/1.csv").write_text("id,qty,seen\n1,5,2\n1,6,1\n")
+    Path("in/1.csv").write_text("id,qty,seen\n1,5,2\n")
+    Path("in/2.csv").write_text("id,qty,seen\n1,6,1\n")
     Path("orders_code.py").write_text("def clean(df):\n    return df\n")
 
     def plan(old="", new="", options=""):
@@ -127,7 +128,8 @@ def test_plan_says_what_a_run_would_do(spark, cli, tmp_path, monkeypatch):
 
     code, planned = plan()
     assert (code, planned["action"], planned["errors"], list_files()) == (0, "create", [], [])
-    assert cli("apply").code == cli("run --all").code == 0
+    assert cli("apply").code == 0
+    assert (result := cli("run --all")).code == 0, result.err
     files = list_files()
     assert cli("apply --dry-run").out == "orders: up to date\nlarge: up to date\n"
     for old, new, message in [

@@ -30,6 +30,7 @@ from lakelog.job.commands.flags import (
 from lakelog.log.ledger import InputToken
 from lakelog.model.checks import build_report, list_failed
 from lakelog.model.text import hints_for_topic
+from lakelog.model.warning import warn
 from lakelog.project.settings import Settings, get_root_override, load
 from lakelog.project.source_options import parse_inputs, select_sources
 from lakelog.publishing.target import is_published
@@ -82,7 +83,9 @@ def run_command(args: Namespace, signals: Signals | None = None) -> Outcome:
         sources = _resolve_sources(args, settings) if args.verb == "append" else []
         if args.verb == "apply" and not settings.databases:
             settings.select_topics(args.topic)
-        read = {"apply": settings.list_streams(), "compare": settings.list_all_sources()}.get(args.verb, sources)
+        read = settings.list_streams() if args.verb == "apply" else sources
+        if args.verb == "compare" or (args.verb == "apply" and args.dry_run):
+            read = settings.list_all_sources()
         lake = settings.with_sources(read).open_lake()
         with hints_for_topic(args.topic), print_activity(f"{args.verb}: running", lambda: lake.spark):
             return _COMMANDS[args.verb](JobContext(args, lake, sources, settings))
@@ -163,11 +166,14 @@ def _resolve_sources(args: Namespace, settings: Settings) -> list[Source]:
 
 def _append(work: JobContext) -> Outcome:
     from lakelog.ingest.identity import expand_glob, identify_files
+    from lakelog.project.differences import require_applied
     from lakelog.sources.append import append_unless_paused
 
     topic = work.topic
     args = work.given
     if not args.files:
+        for warning in require_applied(work.settings, topic._context, lambda: work.lake):
+            warn(warning)
         return Outcome(
             json.dumps({"sources": [result.to_dict() for result in append_unless_paused(topic, work.sources)]})
         )
@@ -179,7 +185,10 @@ def _append(work: JobContext) -> Outcome:
 def _apply(work: JobContext) -> Outcome:
     from lakelog.run.databases import apply_settings
 
-    return Outcome(apply_settings(work.lake, work.settings, work.given.topic, dry_run=work.given.dry_run).to_json())
+    try:
+        return Outcome(apply_settings(work.lake, work.settings, work.given.topic, dry_run=work.given.dry_run).to_json())
+    except LakelogError as error:
+        return build_failure(error, report=error.results[0].to_json() if error.results else None)
 
 
 def _compare(work: JobContext) -> Outcome:

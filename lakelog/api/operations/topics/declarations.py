@@ -75,9 +75,8 @@ def describe_planned_log(lake: BaseLake, name: str, declared: TopicDeclaration, 
     """Describe a topic as it will be after a planned action. One that is to be built has no id."""
     defaults = LakeTable(lake.spark, lake.root).defaults()
     current = None if action == CREATE else TopicContext(lake.spark, lake.root, name, lake.clock, lambda: defaults)
-    settings = config.TopicConfig(
-        {**(current.settings if current else {}), **config.parse(declared.settings)}, defaults
-    )
+    stored = current.settings if current else {}
+    settings = config.TopicConfig(stored | config.parse(declared.settings), defaults)
     types = {}
     for side, text in (("key", declared.key), ("value", declared.value)):
         if current is not None and (text is None or (side == "key" and action != BACKFILL)):
