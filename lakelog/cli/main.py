@@ -20,6 +20,7 @@ from lakelog.api.binding.warning_log import print_warnings
 from lakelog.cli import (
     adoption,
     apply,
+    backfill,
     cleaning,
     consumers,
     databases,
@@ -90,6 +91,7 @@ def lakelog(
 for section in (
     init,
     apply,
+    backfill,
     databases,
     records,
     publishing,

@@ -17,7 +17,7 @@ from lakelog.api.binding.warning_log import log_warnings
 from lakelog.errors import NOTHING_WRITTEN, InvalidRequest
 from lakelog.model.arguments import choose_settings, validate_settings
 from lakelog.model.config import ALL_VECTORS
-from lakelog.model.results import Adopted, ResultList, Run, Upgraded
+from lakelog.model.results import Adopted, Backfilled, ResultList, Run, Upgraded
 from lakelog.model.soft_deletes import add_soft_delete
 from lakelog.model.topic_defaults import choose_for_history
 
@@ -54,7 +54,7 @@ class Lake(BaseLake):
 
     Methods by task:
         Manage topics: topics, topic, create_topic, adopt, copy_topic, import_topic, delete_topic
-        Follow sources: init, apply, run, compare
+        Follow sources: init, apply, run, backfill, compare
         Query: sql, reading
         Snapshot and recover: snapshot, snapshots, restore, repair
         Configure: describe, configure, upgrade, is_lake, has_session, spark
@@ -431,6 +431,52 @@ class Lake(BaseLake):
             metrics=metrics_file,
         )
         return ResultList(notebook.run(self, config, options, stop=stop))
+
+    @operation
+    def backfill(
+        self,
+        config: str | os.PathLike[str] | Mapping[str, Any] | None = None,
+        *,
+        topic: str,
+        dry_run: bool = False,
+        undo: bool = False,
+        lost_rows: str | None = None,
+        confirm: bool = False,
+    ) -> Backfilled:
+        """Build a topic again from a configuration, beside the live one, and switch to it, like ``lakelog backfill``.
+
+        The new topic may have another key, order, type, mapping or transform. It is loaded, merged and audited before
+        the switch, and readers get one commit in each published table. After a failure, the same call continues.
+
+        Args:
+            config: The configuration file or mapping, as in `apply`.
+            topic: The topic's name.
+            dry_run: Build the topic and compare it, but do not switch. A later call continues with what was loaded.
+            undo: Bring back the topic from before the last backfill, with its snapshots.
+            lost_rows: ``"keep"`` or ``"drop"`` the rows that no source can deliver again. By default they are kept if
+                the mapping and the transform are unchanged, and stop the call otherwise.
+            confirm: Go ahead although the history table loses periods, or erased or reverted input may return.
+
+        Returns:
+            The ``differences`` from the published rows, with counts by column and examples.
+
+        Raises:
+            Refused: Rows would be lost (SOURCE_EXPIRED), or the call needs ``confirm``. The live topic is unchanged.
+            GateFailed: The new rows fail a suite. The live topic is unchanged.
+            NotFound: There is no backfill to undo.
+
+        Cost: a first load of the sources, and two comparisons with the published table.
+
+        Example::
+
+            print(lake.backfill("lakelog.toml", topic="orders", dry_run=True).differences)
+            lake.backfill("lakelog.toml", topic="orders")
+        """
+        self._context.require_session("backfill")
+        from lakelog.lake import notebook
+
+        flags = notebook.BackfillFlags(dry_run=dry_run, undo=undo, lost_rows=lost_rows, confirm=confirm)
+        return notebook.backfill(self, config, topic, flags)
 
     @operation
     def compare(

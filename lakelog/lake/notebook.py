@@ -11,9 +11,10 @@ from typing import Any
 from lakelog.api.base_lake import BaseLake
 from lakelog.errors import InvalidConfig, LakelogError, extend_message
 from lakelog.job.commands.compare import compare_topics
+from lakelog.job.commands.flags import BackfillFlags as BackfillFlags
 from lakelog.job.commands.flags import CompareFlags as CompareFlags
 from lakelog.model.declarations import Applied
-from lakelog.model.results import Run, Upgraded
+from lakelog.model.results import Backfilled, Run, Upgraded
 from lakelog.model.results.databases import Compared
 from lakelog.model.text import hints_for_config
 from lakelog.model.warning import log_warning
@@ -78,6 +79,12 @@ def apply(lake: BaseLake, config: Config, *, dry_run: bool) -> Applied:
 def upgrade(lake: BaseLake, config: Config, *, dry_run: bool) -> Upgraded:
     """Upgrade the lake, and list the changed rules of the declared sources."""
     return upgrade_project(lake._context, _load(lake, config), dry_run=dry_run)
+
+
+def backfill(lake: BaseLake, config: Config, topic: str, flags: BackfillFlags) -> Backfilled:
+    """Build a topic again, or undo that."""
+    with hints_for_config(is_file=not isinstance(config, Mapping)):
+        return flags.backfill(lake, _load(lake, config), topic)
 
 
 def compare(lake: BaseLake, config: Config, topic: str | None, options: CompareFlags) -> list[Compared]:

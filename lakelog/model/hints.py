@@ -25,7 +25,7 @@ _LAKE_METHODS = {
     "topic delete": "delete_topic",
 }
 # The methods of `Lake` that take ``topic=``, and work on all topics without it.
-_PROJECT_METHODS = ("compare", "run")
+_PROJECT_METHODS = ("backfill", "compare", "run")
 # The methods that are not named after the last word of their command.
 _RENAMED_METHODS = {
     "quarantine list": "quarantined",

@@ -18,6 +18,7 @@ RESTORE = "restore"
 TRUNCATE = "truncate"
 ERASE = "erase"
 REVERT = "revert"
+SWITCH = "switch"
 
 
 @dataclass(frozen=True)

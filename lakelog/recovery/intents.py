@@ -7,7 +7,8 @@ from lakelog.erasure import erase
 from lakelog.errors import Damaged, InvalidConfig, TopicNotFound
 from lakelog.maintenance import configure, delete
 from lakelog.metadata.tail import LogEnd, read_log_end, scan_log_end
-from lakelog.model.log_state import CONFIGURE, DELETE, ERASE, REPAIR, RESTORE, REVERT, TRUNCATE
+from lakelog.model.log_state import CONFIGURE, DELETE, ERASE, REPAIR, RESTORE, REVERT, SWITCH, TRUNCATE
+from lakelog.model.side_topics import build_switch_error
 from lakelog.model.topic_log import TopicLog
 from lakelog.recovery.repair import repair
 from lakelog.recovery.restore import restore
@@ -54,6 +55,9 @@ def finish(log: TopicLog, end: LogEnd, *, now: int) -> None:
         revert.finish(log, intent, now=now)
     elif intent.operation == ERASE:
         erase.finish(log, end, intent, now=now)
+    elif intent.operation == SWITCH:
+        # Only a backfill moves tables, so that two processes never move the same files.
+        raise build_switch_error(log.name)
     elif intent.operation == DELETE:
         delete.drop(
             log.spark, log.root, log.name, log.uuid, keeps_quarantine=delete.KEEPS_QUARANTINE in intent.arguments

@@ -110,8 +110,11 @@ def is_recorded(properties: Mapping[str, str]) -> bool:
     return bool(LOADED_WITH.read(properties).get("is_complete"))
 
 
-def list_changes(context: TopicContext, sources: Sequence[Source]) -> list[LoadChange]:
-    """List the options of these sources that differ from those of earlier loads, as far as they are recorded."""
+def list_changes(context: TopicContext, sources: Sequence[Source], *, only_last: bool = False) -> list[LoadChange]:
+    """List the options of these sources that differ from those of earlier loads, as far as they are recorded.
+
+    With ``only_last``, each source is compared with its last load alone.
+    """
     definitions = LOADED_WITH.read(context.properties, context.name).get("sources", {})
     unmapped = [_Definition(options={}, position="", size=0)] if is_recorded(context.properties) else []
     changes: list[LoadChange] = []
@@ -120,7 +123,8 @@ def list_changes(context: TopicContext, sources: Sequence[Source]) -> list[LoadC
         known = definitions.get(source.identity, unmapped)
         if not any(_compare(source.identity, definition["options"], options) for definition in known):
             continue
-        for definition in _select_used(known, _read_position(context, *source.identities), _measure_log(context)):
+        used = _select_used(known, _read_position(context, *source.identities), _measure_log(context))
+        for definition in used[-1:] if only_last else used:
             changes += [item for item in _compare(str(source), definition["options"], options) if item not in changes]
     return changes
 

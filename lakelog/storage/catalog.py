@@ -123,7 +123,7 @@ def split_long_values(spark: SparkSession, table: TableRef, properties: Mapping[
     """
     too_long = {name: text for name, text in properties.items() if len(text.encode("utf-16-le")) > 2 * MAX_VALUE_UNITS}
     stored = dict(properties)
-    if too_long and _uses_unity_connector(spark, table):
+    if too_long and uses_unity_connector(spark, table):
         for name, text in too_long.items():
             parts = [text[start : start + PART_LENGTH] for start in range(0, len(text), PART_LENGTH)]
             stored[name] = f"({len(parts)} parts)"
@@ -141,7 +141,8 @@ def join_split_values(stored: Mapping[str, str]) -> dict[str, str]:
     return properties
 
 
-def _uses_unity_connector(spark: SparkSession, table: TableRef) -> bool:
+def uses_unity_connector(spark: SparkSession, table: TableRef) -> bool:
+    """Return whether a table is in open-source Unity Catalog."""
     if table.path is not None:
         return False
     catalog = table.name[0] if len(table.name) > 2 else spark.catalog.currentCatalog()

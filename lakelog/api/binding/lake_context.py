@@ -81,10 +81,12 @@ class LakeContext:
         try:
             topic = self.open_topic(name)
         except TopicNotFound as error:
+            self.table.require_no_switch(name)
             raise (
                 self.build_not_found_error(name) if identity is None else self.build_missing_log_error(name)
             ) from error
         if topic.uuid != identity:
+            self.table.require_no_switch(name)
             delete = command_hint("delete_topic()", "topic delete", name)
             raise TopicNotFound(
                 f"The topic {name} in {self.root} is being created or deleted, or that operation was interrupted.",

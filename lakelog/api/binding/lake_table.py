@@ -6,6 +6,7 @@ Its properties hold the lake-wide defaults and the list of topics. Its rows reco
 
 from __future__ import annotations
 
+import json
 from collections.abc import Mapping
 from dataclasses import dataclass
 from typing import TYPE_CHECKING
@@ -15,6 +16,7 @@ from lakelog.model.config import SETTINGS
 from lakelog.model.hints import cli_hint, lake_repair_hint
 from lakelog.model.names import TableRef
 from lakelog.model.retry import retry_on_conflict
+from lakelog.model.side_topics import build_switch_error, is_side_topic
 from lakelog.model.text import choose_hint
 from lakelog.storage import frames, own_session, table_properties, tables
 from lakelog.storage.filesystem import list_directory
@@ -26,6 +28,7 @@ if TYPE_CHECKING:
     from pyspark.sql import SparkSession
 
 TOPIC_PROPERTY_PREFIX = f"{PREFIX}lake.topic."
+BACKFILL_PROPERTY_PREFIX = f"{PREFIX}lake.backfill."
 RUNS_SCHEMA = (
     "started_at TIMESTAMP, ended_at TIMESTAMP, run_id STRING, verb STRING, topic STRING, error STRING, report STRING"
 )
@@ -99,8 +102,13 @@ class LakeTable:
         return {
             name.removeprefix(TOPIC_PROPERTY_PREFIX): identity
             for name, identity in sorted(stored.items())
-            if name.startswith(TOPIC_PROPERTY_PREFIX)
+            if name.startswith(TOPIC_PROPERTY_PREFIX) and not is_side_topic(name)
         }
+
+    def require_no_switch(self, topic: str) -> None:
+        """Raise `Conflict` if a backfill may be moving a topic's tables. Starts no Spark job."""
+        if json.loads((self.properties() or {}).get(BACKFILL_PROPERTY_PREFIX + topic, "{}")).get("switch"):
+            raise build_switch_error(topic)
 
     def defaults(self) -> dict[str, str]:
         """Return the explicitly set lake-wide defaults by broker setting name. Starts no Spark job.

@@ -9,6 +9,7 @@ from lakelog.api.binding.context import TopicContext
 from lakelog.api.operations.inspection import read_snapshot_entries
 from lakelog.api.operations.merge import merge_topic
 from lakelog.api.operations.retained_data import expire_quarantined
+from lakelog.api.operations.topics import side_topics
 from lakelog.erasure import completion
 from lakelog.errors import Conflict, Damaged
 from lakelog.latest.erasure.erased_inputs import save_reconstructed_limits
@@ -175,6 +176,8 @@ def maintain_topic(context: TopicContext, *, full: bool = False, is_vacuum_due: 
         context.log, end, expired_names, now=context.clock(), full=full, is_vacuum_due=is_vacuum_due
     )
     erasures = completion.finish_due(context.log, context.properties, now=context.clock())
+    if (earlier := side_topics.expire(context)) is not None:
+        completion.finish_due(earlier.log, earlier.properties, now=context.clock())
     result = replace(result, erasures=erasures, expired_records=discarded)
     LOGGER.info("%s: maintained, expired %s, promoted %s", context.name, result.expired, result.promoted)
     return result

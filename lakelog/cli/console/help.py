@@ -16,7 +16,7 @@ from lakelog.sources.files.options import FOLDER_OPTIONS
 SECTIONS: Mapping[str, Sequence[str]] = {
     "Everyday commands": ("init", "replicate", "adopt", "run", "status", "sql", "revert"),
     "Get started": ("demo", "doctor"),
-    "Manage topics": ("topic", "apply", "lake"),
+    "Manage topics": ("topic", "apply", "backfill", "lake"),
     "Load data": ("append", "sync", "merge", "publish", "pause", "resume"),
     "Query": ("latest", "get", "history", "shell", "explain", "what-if"),
     "Consume the log": ("read", "changes", "commit", "lag"),

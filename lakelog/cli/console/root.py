@@ -14,6 +14,7 @@ from lakelog.errors import InvalidConfig, InvalidRequest, LakelogError, NotFound
 from lakelog.model.config import did_you_mean
 from lakelog.model.hints import cli_hint
 from lakelog.model.names import check_root, get_scheme
+from lakelog.model.side_topics import EARLIER_SUFFIX, STAGED_SUFFIX, is_side_topic
 from lakelog.model.text import Diagnosis
 from lakelog.project.settings import Settings
 from lakelog.storage import databricks_connect
@@ -95,6 +96,9 @@ def validate_lake(
             # A run finishes the rebuild of a replica, in the middle of which the topic does not exist.
             if writing and settings.databases and is_in_progress(name, existing):
                 continue
+            if any(_is_directory(folder / (name + suffix)) for suffix in (STAGED_SUFFIX, EARLIER_SUFFIX)):
+                # A backfill may be moving its tables, which the lake can tell.
+                continue
             _require_unlisted(settings, name)
             hint = f"{did_you_mean(name, existing)} Topics: {', '.join(existing) or 'none'}."
             error = TopicNotFound(f"There is no topic {name} in {root}.{hint}", existing=existing)
@@ -159,7 +163,7 @@ def explain_not_a_lake(root: str, folder: Path) -> Diagnosis:
 def list_topic_directories(folder: Path) -> Iterator[str]:
     """Yield the names of the topic directories under a root."""
     for entry in _list_directory(folder):
-        if _is_directory(entry / "bronze" / "_delta_log"):
+        if _is_directory(entry / "bronze" / "_delta_log") and not is_side_topic(entry.name):
             yield entry.name
 
 

@@ -13,7 +13,8 @@ from lakelog.model.options import Option, list_options, option, select_fields
 if TYPE_CHECKING:
     from lakelog.api.base_lake import BaseLake
     from lakelog.api.topic import Topic
-    from lakelog.model.results import Cleaned, Maintained, Merged, Published, Repaired, Verified
+    from lakelog.model.results import Backfilled, Cleaned, Maintained, Merged, Published, Repaired, Verified
+    from lakelog.project.settings import Settings
     from lakelog.run.preparation import RunOptions
 
 F = TypeVar("F", bound="Flags")
@@ -84,6 +85,34 @@ class ApplyFlags(Flags):
     """The options of ``apply``."""
 
     dry_run: bool = flag(False, "Show the changes without making them.")
+
+
+@dataclass(frozen=True)
+class BackfillFlags(Flags):
+    """The options of ``backfill``."""
+
+    dry_run: bool = flag(False, "Build the topic and show the differences, but do not switch to it.")
+    undo: bool = flag(False, "Bring back the topic from before the last backfill.")
+    lost_rows: str | None = flag(
+        None,
+        "What to do with rows that no source can deliver again, if the mapping has changed.",
+        choices=("keep", "drop"),
+    )
+    confirm: bool = flag(False, "Go ahead although the history table loses periods, or erased input may return.")
+
+    def backfill(
+        self,
+        lake: BaseLake,
+        settings: Settings,
+        topic: str,
+        *,
+        before_switch: Callable[[Backfilled], None] = lambda preview: None,
+    ) -> Backfilled:
+        """Backfill a topic. The options are the keywords of `Lake.backfill`."""
+        from lakelog.backfill.backfill import backfill_topic
+        from lakelog.backfill.successor import BackfillOptions
+
+        return backfill_topic(lake, settings, topic, BackfillOptions(**vars(self)), before_switch=before_switch)
 
 
 @dataclass(frozen=True)
@@ -294,6 +323,7 @@ class CompareFlags(Flags):
 JOB_FLAGS: Mapping[str, type[Flags]] = {
     "run": RunFlags,
     "apply": ApplyFlags,
+    "backfill": BackfillFlags,
     "merge": MergeFlags,
     "snapshot": SnapshotFlags,
     "restore": RestoreFlags,

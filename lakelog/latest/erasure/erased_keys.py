@@ -11,6 +11,7 @@ from collections.abc import Mapping, Sequence
 from typing import TYPE_CHECKING, Any
 
 from lakelog.ingest.columns import fold_name, is_struct
+from lakelog.ingest.inputs.tabular import flatten_type
 from lakelog.latest.erasure import erased, lost_erasures
 from lakelog.latest.erasure.erased import Erasure
 from lakelog.metadata.tail import LogEnd, read_log_end
@@ -24,6 +25,7 @@ from lakelog.storage.table_properties import ANCESTORS
 
 if TYPE_CHECKING:
     from pyspark.sql import Column
+    from pyspark.sql.types import DataType
 
 ADVICE = "Remove such keys from the source. To load one again, append a record for it."
 LEFT_OUT = f"Rows were left out because their keys have been erased. {ADVICE}"
@@ -84,7 +86,7 @@ def read_erasures(log: TopicLog, end: LogEnd, properties: Mapping[str, str]) -> 
 def build_digests_sql(log: TopicLog, erasures: Sequence[Erasure], key: str = "key") -> dict[str, str]:
     """Build the digest that ``key`` has in each topic that made one of the erasures.
 
-    An ancestor's key may have other types. If it has the same columns, renamed or not, the key is converted back.
+    An ancestor's key may have other types. If the key still has its columns, renamed or not, it is converted back.
     """
     from pyspark.sql.types import StructField
 
@@ -101,13 +103,31 @@ def build_digests_sql(log: TopicLog, erasures: Sequence[Erasure], key: str = "ke
     return dict(sorted(digests.items()))
 
 
+def can_recognize(log: TopicLog, key_type: DataType, properties: Mapping[str, str]) -> bool:
+    """Return whether each erased key of a topic and its ancestors can be computed from a key of another type."""
+    from pyspark.sql.types import StructField
+
+    for note in erased.read_notes(log, erased.REQUEST, list_lineage(log, properties)):
+        stored = {"name": "key", "type": note.content["key_type"], "nullable": True, "metadata": {}}
+        old_type = StructField.fromJson(stored).dataType
+        renames = RENAMED_KEYS.read(properties).get(note.uuid, {})
+        if key_type != log.types.key and _convert_key_sql("key", key_type, old_type, renames) is None:
+            return False
+        # The number 7 does not tell whether the erased text was 7 or 007.
+        current = {fold_name(name): kind for name, kind in flatten_type("key", log.types.key).items()}
+        for name, kind in flatten_type("key", key_type).items():
+            if current.get(fold_name(name), kind).typeName() == "string" and kind.typeName() != "string":
+                return False
+    return True
+
+
 def _convert_key_sql(key: str, current: Any, old: Any, renames: Mapping[str, str]) -> str | None:
-    """Build the SQL that converts a key to an earlier type. Return None if the types have different fields."""
+    """Build the SQL that converts a key to an earlier type. Return None if it lacks a field of that type."""
     if not is_struct(current) and not is_struct(old):
         # Any type converts to text and back without an analysis error.
         return key if current == old else f"try_cast(CAST({key} AS STRING) AS {old.simpleString()})"
     fields = {fold_name(field.name): field for field in getattr(current, "fields", ())}
-    if fields.keys() != {fold_name(renames.get(name, name)) for name in getattr(old, "names", ())}:
+    if not is_struct(old) or not fields.keys() >= {fold_name(renames.get(name, name)) for name in old.names}:
         return None
     members = []
     for wanted in old.fields:

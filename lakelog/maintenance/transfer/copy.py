@@ -70,7 +70,7 @@ def copy_log(
         properties: Further table properties, including the stored settings.
         validate: Called with the planned topic, before any record is read.
     """
-    selected = reshape.select_columns(old, _read_records(old, state), reshaping.mapping)
+    selected = reshape.select_columns(old, read_records(old, state), reshaping.mapping)
     types = reshape.choose_types(old, selected, reshaping)
     rule = OrderingRule.from_config(settings)
     rule.version_type(types.value)
@@ -135,7 +135,7 @@ def copy_log(
     )
 
 
-def _read_records(old: TopicLog, state: TopicState) -> DataFrame:
+def read_records(old: TopicLog, state: TopicState) -> DataFrame:
     """Read the log's records, also those without a key, and the rows of the latest table that it lacks."""
     records = history.read_pinned(old.spark, old.table, state.end.version)
     records = records.filter("`partition` >= 0 AND segment >= 0 AND control IS NULL")

@@ -1,5 +1,6 @@
 """The results that operations return, by feature. Their fields are the fields of the JSON output."""
 
+from lakelog.model.results.backfills import Backfilled, RowDifferences
 from lakelog.model.results.cleaning import (
     Cleaned,
     PartitionCleaning,
@@ -59,6 +60,7 @@ __all__ = [
     "WAITING",
     "Adopted",
     "Appended",
+    "Backfilled",
     "Cleaned",
     "CleaningStatus",
     "Committed",
@@ -92,6 +94,7 @@ __all__ = [
     "Result",
     "ResultList",
     "Rolled",
+    "RowDifferences",
     "Run",
     "Schedule",
     "SegmentCleaning",

@@ -10,7 +10,7 @@ from contextlib import AbstractContextManager
 from typing import Any
 
 from lakelog.api.binding.lake_context import LakeContext
-from lakelog.api.operations.topics import inheritance, upgrading
+from lakelog.api.operations.topics import inheritance, side_topics, upgrading
 from lakelog.api.topic import Topic
 from lakelog.errors import Conflict, Damaged, InvalidConfig, InvalidRequest, NotFound, TopicNotFound
 from lakelog.ingest.inputs.inference import combine_settings, infer_topic
@@ -27,6 +27,7 @@ from lakelog.model.names import TableRef, check_topic_name, resolve_root
 from lakelog.model.ordering import OrderingRule
 from lakelog.model.records import Types, list_flat_columns
 from lakelog.model.results import TopicDeleted
+from lakelog.model.side_topics import is_side_topic
 from lakelog.model.targets import CURRENT, HISTORY, Target
 from lakelog.model.text import choose_hint
 from lakelog.model.topic_properties import HAS_REPLACED_ROWS, LOADED_WITH, NOTHING_LOADED
@@ -59,6 +60,9 @@ def create_topic(
     `create.create_log`. The log starts with ``properties``, unless it inherits others of those names.
     """
     check_topic_name(name)
+    if is_side_topic(name):
+        raise InvalidRequest(f"{name!r} is not a valid topic name: a backfill needs it.", name="INVALID_TOPIC")
+    context.table.require_no_switch(name)
     validate_partitions(partitions)
     pending = inheritance.find_interrupted(context, name)
     inherited = pending or inheritance.Inheritance()
@@ -255,6 +259,7 @@ def delete_topic(
         inheritance.store(context, name, None)
     passed_on = inheritance.read(context, name) if is_replaced else None
     keeps_quarantine = passed_on is not None and HAS_REPLACED_ROWS in passed_on.properties
+    side_topics.discard_all(context.table, name)
     # Another process may delete and recreate the topic from here on, so delete only tables with this UUID.
     log_uuid = delete.read_topic_uuid(context.spark, context.root, name)
     delete.require_droppable(context.spark, context.root, tables)

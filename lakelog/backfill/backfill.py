@@ -1,0 +1,109 @@
+"""The steps of a backfill and of its undo. Both prepare a topic beside the live one, and then switch to it."""
+
+from __future__ import annotations
+
+import uuid
+from collections.abc import Callable, Mapping
+from dataclasses import replace
+from typing import TYPE_CHECKING
+
+from lakelog.api.binding.lake_context import LakeContext
+from lakelog.api.operations.topics import side_topics
+from lakelog.backfill import switch
+from lakelog.backfill.rebuild import Rebuild
+from lakelog.backfill.successor import BackfillOptions, Successor
+from lakelog.backfill.undo import Undo
+from lakelog.errors import NOTHING_WRITTEN, InvalidRequest
+from lakelog.model.names import TableRef, check_topic_name
+from lakelog.model.records import as_datetime
+from lakelog.model.results.backfills import Backfilled
+from lakelog.model.retry import Attempts
+from lakelog.model.text import hints_for_topic
+from lakelog.storage import moving, own_session, table_properties
+from lakelog.storage.lock import table_lock
+
+if TYPE_CHECKING:
+    from lakelog.api.base_lake import BaseLake
+    from lakelog.project.settings import Settings
+
+
+def backfill_topic(
+    base: BaseLake,
+    settings: Settings,
+    name: str,
+    options: BackfillOptions,
+    *,
+    before_switch: Callable[[Backfilled], None] = lambda preview: None,
+    properties: Mapping[str, str] | None = None,
+) -> Backfilled:
+    """Build a topic again from its section of the configuration, or bring back the one before. See `Lake.backfill`.
+
+    Args:
+        before_switch: Gets the differences, once. It raises an error to leave the live topic in place.
+        properties: Further properties of the new topic's log.
+    """
+    lake = LakeContext(base.spark, base.root, base.clock)
+    check_topic_name(name)
+    sources = settings.sources.get(name, ())
+    if name not in settings.topics or not sources:
+        raise InvalidRequest(
+            settings.lookup(name).missing or f"{name} has no sources.",
+            effect=NOTHING_WRITTEN,
+            fix="A backfill loads the sources in the topic's section again.",
+        )
+    table_properties.require_writable(lake.root, lake.table.require_lake())
+    # The lock excludes a second backfill of the topic, and no other writer.
+    lock = table_lock(lake.spark, TableRef.of(lake.root, name, "backfill"))
+    with hints_for_topic(name), own_session.run_operation(lake.spark), lock:
+        if resumed := _resume_switch(lake, name, options):
+            return resumed
+        course = Undo if options.undo else Rebuild
+        return _prepare_and_switch(
+            lake, lambda: course(lake, name, settings.topics[name], sources, options, properties or {}), before_switch
+        )
+
+
+def _resume_switch(lake: LakeContext, name: str, options: BackfillOptions) -> Backfilled | None:
+    """Complete an interrupted switch. Return its result if the call asks for the same, and otherwise None."""
+    if options.dry_run:
+        lake.table.require_no_switch(name)
+    plan = switch.find_decided(lake, name)
+    if plan is None:
+        return None
+    result = _finish(lake, plan, Backfilled(name, is_undo=plan.is_undo))
+    return result if plan.is_undo == options.undo else None
+
+
+def _prepare_and_switch(
+    lake: LakeContext, start: Callable[[], Successor], before_switch: Callable[[Backfilled], None]
+) -> Backfilled:
+    """Prepare the successor until no write has reached the live topic meanwhile, and switch."""
+    successor = start()
+    name = successor.name
+    if successor.live is not None:
+        moving.require_movable(lake.spark, successor.live.bronze)
+    attempts = Attempts(
+        name,
+        "could not switch, because other writers kept changing the topic",
+        "Stop them for a moment, and repeat the backfill, which continues.",
+        effect="The live topic is unchanged.",
+    )
+    while attempts.start_next():
+        if attempts.is_retry:
+            successor = start()
+        preview = successor.prepare()
+        if preview.dry_run or preview.repeated:
+            return preview
+        if not attempts.is_retry:
+            before_switch(preview)
+        plan = successor.plan_switch(uuid.uuid4().hex)
+        if switch.begin(lake, name, plan, successor.live, successor.end):
+            return _finish(lake, plan, preview)
+
+
+def _finish(lake: LakeContext, plan: side_topics.Switch, result: Backfilled) -> Backfilled:
+    result = replace(result, published=switch.finish(lake, result.topic, plan))
+    if plan.earlier is None:
+        return result
+    expiry = side_topics.find_expiry(switch.open_context(lake, result.topic), plan.earlier.switched_ms)
+    return replace(result, undo_until=None if expiry is None else as_datetime(expiry))

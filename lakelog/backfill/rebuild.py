@@ -1,0 +1,259 @@
+"""Prepare a backfill: create the topic from its declaration, and load all that its sources have."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from dataclasses import replace
+
+from lakelog.api.binding.context import TopicContext
+from lakelog.api.operations.topics import side_topics
+from lakelog.api.operations.topics.side_topics import Earlier, Switch
+from lakelog.backfill import lost_periods, staging
+from lakelog.backfill.handover import Handover
+from lakelog.backfill.lost_input import LostInput, format_names
+from lakelog.backfill.mapping_changes import MappingChanges, find_changes
+from lakelog.backfill.staging import Definition
+from lakelog.backfill.successor import DROP, INPUT_LOST, KEEP, UNCHANGED, Successor
+from lakelog.errors import Damaged, Refused, extend_message
+from lakelog.latest.erasure import erased_keys
+from lakelog.latest.erasure.erased_inputs import has_unrecorded_limits
+from lakelog.latest.fresh import TopicState, read_topic_state
+from lakelog.log import ledger
+from lakelog.log.ledger import SourceToken
+from lakelog.log.loads import Appends
+from lakelog.metadata import snapshot_registry
+from lakelog.metadata.progress import read_progress
+from lakelog.metadata.tail import scan_log_end
+from lakelog.model.names import TableRef
+from lakelog.model.results.backfills import Backfilled, RowDifferences
+from lakelog.model.targets import CURRENT, HISTORY, Target
+from lakelog.model.text import format_count
+from lakelog.model.topic_log import TopicLog
+from lakelog.model.topic_properties import SKIPPED_INPUT
+from lakelog.publishing import ownership, target
+from lakelog.sources import loaded_with
+from lakelog.sources.append import try_record
+from lakelog.storage import moving
+
+MAY_RETURN = "INPUT_MAY_RETURN"
+
+
+class Rebuild(Successor):
+    """The topic that a backfill builds."""
+
+    _new: TopicContext
+    _has_same_keys = False
+
+    def prepare(self) -> Backfilled:
+        """Check the declaration, build the topic or continue with it, and compare."""
+        return self._build_first() if self.live is None else self._build_beside(self.live)
+
+    def plan_switch(self, switch_id: str) -> Switch:
+        """Return the plan, with what an undo has to know."""
+        if self.live is None or self.end is None:
+            return Switch(switch_id, None, self._new.uuid, is_undo=False, version=self.audited, earlier=None)
+        earlier = Earlier(
+            switched_ms=self.lake.clock(),
+            ends=list(self.end.ends().values()),
+            live_ends=list(self._new.read_end().ends().values()),
+            definition=staging.digest_section(self.declared, self.sources),
+            has_same_keys=self._has_same_keys,
+        )
+        return Switch(switch_id, self.live.uuid, self._new.uuid, is_undo=False, version=self.audited, earlier=earlier)
+
+    def _build_first(self) -> Backfilled:
+        """Build a topic that does not exist. It takes over the tables that a deleted one of its name has left."""
+        lake = self.lake
+        definition = staging.define(lake, self.name, self.declared, None, has_same_mapping=False)
+        planned = definition.plan_log(lake, self.name)
+        orphans = staging.find_orphans(lake, self.name)
+
+        def find_orphan(kind: Target) -> TableRef | None:
+            wanted = target.locate(planned.aim_at(kind))
+            return next((table for table in orphans if target.is_same(table, wanted)), None)
+
+        if (history_table := find_orphan(HISTORY)) is not None:
+            lost_periods.review_orphan(lake.spark, history_table, self._build_history_review())
+        basis = staging.compute_digest(staging.digest_section(self.declared, self.sources), sorted(orphans.values()))
+        new = staging.find_staged(lake, self.name, basis)
+        if new is None:
+            new = self._create(definition, staging.claim_orphans(lake, orphans))
+            staging.confirm_staged(lake, self.name, new, basis)
+        self._new = new
+        self.load(new)
+        self.merge(new)
+        self.audit(new)
+        return Backfilled(self.name, self.options.dry_run, differences=self.compare(new, find_orphan(CURRENT)))
+
+    def _build_beside(self, live: TopicContext) -> Backfilled:
+        state = self._read_live(live)
+        assert self.end is not None
+        lost = LostInput(self.lake.open_topic(self.name), live, self.end, self.sources)
+        changes = find_changes(live, self.sources)
+        definition = staging.define(self.lake, self.name, self.declared, live, has_same_mapping=not changes.reasons)
+        planned = definition.plan_log(self.lake, self.name)
+        keeps = self.options.lost_rows == KEEP or not (self.options.lost_rows or changes.reasons)
+        keeps = keeps and state is not None and not lost.is_mirror
+        self._review(live, lost, planned, keeps=keeps)
+
+        def open_handover(new: TopicContext) -> Handover:
+            assert state is not None
+            return Handover(lost, state, new, gaps=lost.gaps, where=changes.where)
+
+        basis = self._describe_basis(live, lost, definition, keeps=keeps)
+        kept = 0
+        new = staging.find_staged(self.lake, self.name, basis)
+        if new is None:
+            inherited = staging.inherit_properties(live, is_readable=state is not None) | lost.build_properties()
+            new = self._create(definition, inherited)
+            if keeps:
+                open_handover(new).copy_leading()
+                self._record_missing_files(new, lost)
+            staging.confirm_staged(self.lake, self.name, new, basis)
+        self._new = new
+        self.load(new)
+        self._require_all_files(new, lost)
+        self.merge(new)
+        dropped = 0
+        if state is not None:
+            _, dropped = self.hand_over_latest(open_handover(new), new, lost, changes)
+            kept = self._count_kept(new) if keeps else 0
+        self.audit(new)
+        differences = self.compare(new)
+        self._review_keys(live, new, changes, differences)
+        result = Backfilled(
+            self.name,
+            self.options.dry_run,
+            differences=differences,
+            kept=kept,
+            dropped=dropped,
+            missing_files=lost.files,
+        )
+        if differences.is_empty and self._is_repeat() and not self.options.dry_run:
+            side_topics.discard(self.lake.table, self.name, staged=True)
+            return replace(result, repeated=True)
+        return result
+
+    def _read_live(self, live: TopicContext) -> TopicState | None:
+        """Pin the live topic. Return None if it is damaged, and the user gives up what only it has."""
+        try:
+            live.prepare_operation(dry_run=self.options.dry_run)
+            # After a change of the ordering rule, the latest table still has the rule that it was built with.
+            state = read_topic_state(replace(live.log, rule=read_progress(live.log).rule))
+        except Damaged as error:
+            if self.options.lost_rows != DROP:
+                drop = self.spell_repeat(lost_rows=DROP)
+                extend_message(error, after=f"To build the topic from its sources alone instead, run {drop}.")
+                raise
+            self.end = scan_log_end(live.log)
+            return None
+        self.end = state.end
+        return state
+
+    def _review(self, live: TopicContext, lost: LostInput, planned: TopicLog, *, keeps: bool) -> None:
+        """Make the checks that need no loaded rows."""
+        staging.require_publishable(planned, live)
+        if returning := lost.describe_returning():
+            self.require_confirmed(returning, name=MAY_RETURN)
+        lineage = erased_keys.list_lineage(live.log, live.properties)
+        if not erased_keys.can_recognize(live.log, planned.types.key, live.properties):
+            self.require_confirmed(
+                "it has erased keys that cannot be computed from the new key, so their rows would return. Remove those"
+                " rows from the sources, or keep the earlier key's columns and types in the new key.",
+                name=MAY_RETURN,
+            )
+        elif has_unrecorded_limits(live.log, lineage):
+            self.require_confirmed(
+                "erasures by release 0.6.0 or earlier did not record which input had been read, so their rows may"
+                " return. Remove those rows from the sources.",
+                name=MAY_RETURN,
+            )
+        history_table = ownership.find_owned(live.log.aim_at(HISTORY))
+        if history_table is not None and not target.is_same(history_table, target.locate(planned.aim_at(HISTORY))):
+            history_table = None
+        kept = lost.leading_gaps if keeps else []
+        lost_periods.review_history(
+            live.log, lambda: lost.count_periods(kept), history_table, self._build_history_review()
+        )
+        for notice in lost.list_notices():
+            self.warn(notice)
+        if not moving.keeps_history(live.spark, live.silver):
+            entries = snapshot_registry.filter_visible(snapshot_registry.read_entries(live.spark, live.root, live.uuid))
+            if names := [entry.name or entry.id.text for entry in entries if entry.copy is None]:
+                self.warn(f"This catalog cannot rename tables, so an undo will lack {format_names(names)}.")
+
+    def _build_history_review(self) -> lost_periods.Review:
+        return lost_periods.Review(self.name, self.warn, self.options.confirm, self.options.dry_run)
+
+    def _describe_basis(self, live: TopicContext, lost: LostInput, definition: Definition, *, keeps: bool) -> str:
+        """Hash all that makes the rows of an earlier attempt outdated if it changes. New input does not."""
+        return staging.compute_digest(
+            staging.digest_section(self.declared, self.sources),
+            definition.settings,
+            live.uuid,
+            lost.end.epoch,
+            max(state.erasures for state in lost.end.states().values()),
+            live.properties.get(SKIPPED_INPUT),
+            lost.files,
+            keeps,
+        )
+
+    def _create(self, definition: Definition, inherited: Mapping[str, str]) -> TopicContext:
+        properties = {**inherited, **loaded_with.start_record(self.sources), **self.properties}
+        return staging.create_staged(self.lake, self.name, definition, properties)
+
+    def _record_missing_files(self, new: TopicContext, lost: LostInput) -> None:
+        """Enter the files whose records were copied in the ledger, so that they do not load again if they return."""
+        for source, remainder in lost.remainders:
+            entries = [replace(entry, earlier=(), revision=0) for entry in lost.list_missing_entries(source)]
+            if entries and not remainder.has_all_rows:
+                try_record(self.lake.open_topic(new.name), SourceToken.of(source.identity, entries), epoch=0)
+
+    def _require_all_files(self, new: TopicContext, lost: LostInput) -> None:
+        """Stop if a file that the live topic has loaded is waiting or was set aside, which would publish a part."""
+        lacking = []
+        for source, remainder in lost.remainders:
+            if remainder.files is None or remainder.has_all_rows:
+                continue
+            known = ledger.read_entries(new.log, *source.identities)
+            present = {file.name for file in remainder.files}
+            for entry in (entry for identity in source.identities for entry in lost.loaded.get(identity, ())):
+                has_rows = entry.name in present and not (entry.reverted or entry.skipped)
+                if has_rows and (entry.name not in known or known[entry.name].settings):
+                    lacking.append(entry.name)
+        if lacking and self.options.lost_rows != DROP:
+            raise Refused(
+                f"{self.name}: the backfill has not loaded {format_count(len(lacking), 'file')} that the live topic"
+                f" has: {format_names(lacking)}. Such a file was set aside, or is still being written.",
+                effect=UNCHANGED,
+                fix=f"Correct the file or the section, and run {self.spell_repeat()}. To do without its rows, run"
+                f" {self.spell_repeat(lost_rows=DROP)}.",
+                name=INPUT_LOST,
+                files=lacking,
+            )
+
+    def _review_keys(
+        self, live: TopicContext, new: TopicContext, changes: MappingChanges, differences: RowDifferences
+    ) -> None:
+        """Notice a mapping that spells keys differently: their rows leave the table and enter it again."""
+        is_respelled = bool(changes.reasons and differences.added and differences.removed)
+        self._has_same_keys = live.types.key == new.types.key and not is_respelled
+        if is_respelled and erased_keys.count_erased(live.log, live.properties):
+            self.require_confirmed(
+                f"the new mapping removes {format_count(differences.removed, 'key')} and adds {differences.added:,}. If"
+                " it spells keys differently, the topic's erased keys are not recognized, and their rows return. Remove"
+                " those rows from the sources.",
+                name=MAY_RETURN,
+            )
+
+    def _is_repeat(self) -> bool:
+        """Return whether the live topic has just been built from the same section. A switch would end its undo."""
+        earlier = side_topics.read_state(self.lake.table, self.name).earlier
+        if earlier is None or self.end is None or self.end.epoch:
+            return False
+        is_same_section = earlier.definition == staging.digest_section(self.declared, self.sources)
+        return is_same_section and earlier.live_ends == list(self.end.ends().values())
+
+    @staticmethod
+    def _count_kept(new: TopicContext) -> int:
+        return sum(load.records for load in Appends(new.log).list_loads() if load.source is None)

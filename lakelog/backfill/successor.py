@@ -1,0 +1,239 @@
+"""What a backfill and its undo do alike to the topic that is to replace the live one."""
+
+from __future__ import annotations
+
+import contextlib
+from abc import ABC, abstractmethod
+from collections.abc import Iterator, Mapping, Sequence
+from dataclasses import dataclass
+from typing import TYPE_CHECKING
+
+from lakelog.api.binding.context import TopicContext
+from lakelog.api.binding.lake_context import LakeContext
+from lakelog.api.operations.merge import merge_all
+from lakelog.api.operations.publishing import require_audit
+from lakelog.api.operations.topics.side_topics import Switch
+from lakelog.backfill.differences import compare_rows
+from lakelog.backfill.handover import Handover, Pending
+from lakelog.backfill.lost_input import LostInput, format_names
+from lakelog.backfill.mapping_changes import MappingChanges
+from lakelog.backfill.switch import open_context
+from lakelog.errors import NOTHING_WRITTEN, InvalidRequest, LakelogError, Refused, extend_message, join_sentences
+from lakelog.ingest.inputs.tabular import flatten_type
+from lakelog.latest.erasure import erased
+from lakelog.metadata.tail import LogEnd
+from lakelog.model import acceptance
+from lakelog.model.declarations import TopicDeclaration
+from lakelog.model.hints import name_option, spell_command
+from lakelog.model.names import TableRef, quote_identifier
+from lakelog.model.results import format_warnings
+from lakelog.model.results.backfills import Backfilled, RowDifferences
+from lakelog.model.retry import retry_on_conflict
+from lakelog.model.text import format_count
+from lakelog.model.topic_log import TopicLog
+from lakelog.model.topic_properties import ACCEPTED
+from lakelog.model.warning import warn
+from lakelog.publishing import columns, ownership, rows
+from lakelog.sources import checkouts
+from lakelog.sources.append import append_from
+from lakelog.storage import table_properties, tables
+
+if TYPE_CHECKING:
+    from pyspark.sql import DataFrame
+
+    from lakelog.sources.protocol import Source
+
+KEEP = "keep"
+DROP = "drop"
+UNCHANGED = "The live topic and its published tables are unchanged."
+INPUT_LOST = "SOURCE_EXPIRED"
+
+
+@dataclass(frozen=True)
+class BackfillOptions:
+    """What the user has asked of a backfill. See `Lake.backfill`."""
+
+    undo: bool = False
+    dry_run: bool = False
+    lost_rows: str | None = None
+    confirm: bool = False
+
+    def __post_init__(self) -> None:
+        for name in ("undo", "dry_run", "confirm"):
+            if not isinstance(value := getattr(self, name), bool):
+                raise InvalidRequest(f"{name} must be True or False, got {value!r}.", effect=NOTHING_WRITTEN)
+        if self.lost_rows not in (None, KEEP, DROP):
+            raise InvalidRequest(
+                f"{name_option('lost_rows')} must be {KEEP} or {DROP}, got {self.lost_rows!r}.", effect=NOTHING_WRITTEN
+            )
+
+
+class Successor(ABC):
+    """One attempt to bring a topic up to date with one state of the live topic.
+
+    Attributes:
+        live: The live topic, or None if only its published tables are left.
+        end: The end of its log that `prepare` has accounted for.
+    """
+
+    def __init__(
+        self,
+        lake: LakeContext,
+        name: str,
+        declared: TopicDeclaration,
+        sources: Sequence[Source],
+        options: BackfillOptions,
+        properties: Mapping[str, str],
+    ) -> None:
+        self.lake = lake
+        self.name = name
+        self.declared = declared
+        self.options = options
+        self.properties = properties
+        self.live: TopicContext | None = None
+        self.end: LogEnd | None = None
+        self.sources = sources
+        self.audited: int | None = None
+        if lake.get_registered_uuid(name) is not None:
+            lake.open_registered(name)
+            self.live = open_context(lake, name)
+            self.sources = checkouts.keep_identities(self.live, sources)
+
+    @abstractmethod
+    def prepare(self) -> Backfilled:
+        """Load, merge and audit the topic, and return what a switch to it would change."""
+
+    @abstractmethod
+    def plan_switch(self, switch_id: str) -> Switch:
+        """Return the plan of the switch to the prepared topic."""
+
+    def warn(self, text: str) -> None:
+        """Issue a warning about the topic."""
+        warn(text, subject=self.name)
+
+    def spell_repeat(self, **options: object) -> str:
+        """Return this command or call with further options, in backticks."""
+        given = {"undo": self.options.undo or None, "lost_rows": self.options.lost_rows}
+        given["confirm"] = self.options.confirm or None
+        return f"`{spell_command('backfill', self.name, **{**given, **options})}`"
+
+    def require_confirmed(self, problem: str, *, name: str) -> None:
+        """Stop at a doubt that only the user can settle, unless they have."""
+        if self.options.confirm:
+            self.warn(problem)
+            return
+        raise Refused(
+            f"{self.name}: {problem}",
+            effect=UNCHANGED,
+            fix=f"Then, or to go ahead regardless, run {self.spell_repeat(confirm=True)}.",
+            name=name,
+        )
+
+    def load(self, new: TopicContext) -> None:
+        """Append what the sources have. A hazard that was accepted for the live topic is accepted here too."""
+        if self.live is not None:
+            accepted = acceptance.add_ids(ACCEPTED.read(new.properties), ACCEPTED.read(self.live.properties))
+            if set(accepted) != set(ACCEPTED.read(new.properties)):
+                change_properties(new, {ACCEPTED: " ".join(accepted)})
+        with self._explain_stop():
+            results = append_from(self.lake.open_topic(new.name), self.sources)
+        new.refresh()
+        for batch in (batch for taken in results for batch in taken.batches):
+            for text in format_warnings(batch.warnings):
+                self.warn(text)
+            if batch.quarantined:
+                self.warn(f"{format_count(batch.quarantined, 'record')} went to the new topic's quarantine.")
+
+    def merge(self, new: TopicContext) -> None:
+        """Merge all that the topic has."""
+        with self._explain_stop():
+            merge_all(new)
+
+    def audit(self, new: TopicContext) -> None:
+        """Validate the merged rows with the topic's table suite, if it has one."""
+        with self._explain_stop():
+            self.audited = require_audit(new)
+
+    @contextlib.contextmanager
+    def _explain_stop(self) -> Iterator[None]:
+        try:
+            yield
+        except LakelogError as error:
+            extend_message(error, after=f"{UNCHANGED} Afterwards, {self.spell_repeat()} continues.")
+            raise
+
+    def hand_over_latest(
+        self, handover: Handover, new: TopicContext, lost: LostInput, changes: MappingChanges
+    ) -> tuple[int, int]:
+        """Copy the lost rows that the merged topic lacks, or stop. Return how many were kept and dropped."""
+        choice = self.options.lost_rows
+        pending = handover.find_pending(compares_values=choice == KEEP or not changes.reasons)
+        if choice == DROP or not pending.total:
+            return 0, pending.total
+        obstacle = None
+        if lost.is_mirror:
+            obstacle = "A mirror takes only Kafka's records, so they cannot be kept."
+        elif pending.problem:
+            obstacle = f"Some do not fit the new types, so they cannot be kept: {pending.problem}."
+        if obstacle or (changes.reasons and choice != KEEP):
+            raise self._build_lost_rows_error(pending, lost, changes, obstacle)
+        kept = handover.copy_latest(pending)
+        self.merge(new)
+        return kept, 0
+
+    def _build_lost_rows_error(
+        self, pending: Pending, lost: LostInput, changes: MappingChanges, obstacle: str | None
+    ) -> Refused:
+        counts = []
+        if pending.live:
+            counts.append(format_count(pending.live, "row"))
+        if pending.deletes:
+            counts.append(format_count(pending.deletes, "delete"))
+        problem = f"no source can deliver {'' if pending.is_exact else 'up to '}{' and '.join(counts)} again."
+        reason = obstacle or f"If they were kept, they would bypass a change: {'; '.join(changes.reasons)}."
+        restore = "If you have their input, add it to a source"
+        if lost.files:
+            restore = f"To load them again, put back {format_names(lost.files)}"
+        ways = [f"{restore}, and run {self.spell_repeat()}."]
+        if obstacle is None:
+            ways.append(f"To keep them as they are, run {self.spell_repeat(lost_rows=KEEP)}.")
+        ways.append(f"To drop them, run {self.spell_repeat(lost_rows=DROP)}.")
+        return Refused(
+            f"{self.name}: {problem} {reason}",
+            effect=UNCHANGED,
+            fix=join_sentences(*ways),
+            name=INPUT_LOST,
+            rows=pending.live,
+            deletes=pending.deletes,
+            files=lost.files,
+        )
+
+    def compare(self, new: TopicContext, orphan: TableRef | None = None) -> RowDifferences:
+        """Compare the merged topic with the published table or, if there is none, with the live topic's rows."""
+        after = _read_rows(new.log)
+        keys = list(flatten_type("key", new.types.key))
+        before = after.limit(0) if orphan is None else tables.read(new.spark, orphan)
+        if self.live is not None:
+            log = self.live.log
+            keys += flatten_type("key", log.types.key)
+            if (table := ownership.find_owned(log)) is None:
+                before = _read_rows(log)
+            else:
+                # The table's own columns stay as they are.
+                written = set(map(str.lower, columns.build_schema(columns.select_types(log)).names))
+                before = tables.read(new.spark, table)
+                before = before.select(*[quote_identifier(name) for name in before.columns if name.lower() in written])
+        with tables.translate_errors(self.name):
+            return compare_rows(before, after, keys)
+
+
+def _read_rows(log: TopicLog) -> DataFrame:
+    return rows.read_live(log, None, erased.read_erasures(log.spark, log.root, log.uuid))
+
+
+def change_properties(topic: TopicContext, wanted: Mapping[str, str | None]) -> None:
+    """Set those properties of a log that differ, and unset those given as None."""
+    changes = {name: text for name, text in wanted.items() if text != topic.properties.get(name)}
+    if changes:
+        retry_on_conflict(topic.name, lambda: table_properties.change(topic.spark, topic.bronze, changes))
+        topic.refresh()

@@ -1,0 +1,201 @@
+"""Prepare the undo of a backfill: bring the earlier topic up to date with all that has happened since the switch."""
+
+from __future__ import annotations
+
+from typing import TYPE_CHECKING
+
+from lakelog.api.binding.context import TopicContext
+from lakelog.api.operations.recovery.reverted_inputs import revert_inputs
+from lakelog.api.operations.topics import side_topics
+from lakelog.api.operations.topics.side_topics import Earlier, Switch
+from lakelog.backfill import staging
+from lakelog.backfill.handover import Handover
+from lakelog.backfill.lost_input import LostInput, format_names
+from lakelog.backfill.lost_rows import Gap, join_adjacent, list_file_spans
+from lakelog.backfill.mapping_changes import find_changes
+from lakelog.backfill.successor import UNCHANGED, Successor, change_properties
+from lakelog.errors import NOTHING_WRITTEN, NotFound, Refused
+from lakelog.ingest.inputs.tabular import flatten_type
+from lakelog.latest.erasure import erased, erased_keys
+from lakelog.latest.erasure.erased_inputs import read_positions
+from lakelog.latest.fresh import read_topic_state
+from lakelog.log import reverted_input
+from lakelog.log.loads import Appends
+from lakelog.metadata import snapshot_registry
+from lakelog.model import config
+from lakelog.model.loads import SHORT_ID_LENGTH, Load
+from lakelog.model.names import quote_identifier
+from lakelog.model.ordering import OrderingRule
+from lakelog.model.records import format_ddl
+from lakelog.model.results.backfills import Backfilled
+from lakelog.model.toml_text import format_value
+from lakelog.model.topic_properties import ANCESTORS, PAUSED, RENAMED_KEYS
+from lakelog.sources import loaded_with
+from lakelog.storage import frames
+
+if TYPE_CHECKING:
+    from pyspark.sql.types import DataType
+
+
+class Undo(Successor):
+    """The topic from before the last backfill."""
+
+    _earlier: TopicContext
+
+    def prepare(self) -> Backfilled:
+        """Apply the erasures, reverts, input and direct appends since the switch, and compare."""
+        live = self.live
+        record = side_topics.read_state(self.lake.table, self.name).earlier
+        if live is None or record is None:
+            raise NotFound(
+                f"{self.name} has no backfill to undo. It has had none, the last one was undone already, or the earlier"
+                " topic has expired or was deleted by an erasure.",
+                effect=NOTHING_WRITTEN,
+                name="SNAPSHOT_NOT_FOUND",
+            )
+        earlier = self._earlier = side_topics.open_earlier(live)
+        state = read_topic_state(live.log, live.prepare_operation(dry_run=self.options.dry_run))
+        self.end = state.end
+        staging.require_publishable(
+            staging.Definition(earlier.types, earlier.partitions, earlier.settings, {}).plan_log(self.lake, self.name),
+            live,
+        )
+        lost = LostInput(self.lake.open_topic(self.name), live, state.end, self.sources)
+        set_back = self._list_set_back(earlier)
+        if set_back and self._has_unloaded_input(live, earlier):
+            raise Refused(
+                f"{self.name} has loaded new input, which the earlier topic has to load with its own section.",
+                effect=UNCHANGED,
+                fix=f"Set the section back to {'; '.join(set_back)}. Then run {self.spell_repeat()}.",
+                name="RULE_CHANGED",
+                set_back=set_back,
+            )
+        self._pass_on(live, earlier, lost)
+        self._repeat_reverts(earlier, lost, record)
+        if not set_back:
+            self.load(earlier)
+        self.merge(earlier)
+        changes = find_changes(live, self.sources)
+        if set_back:
+            # The file still describes the live topic, whose rows the earlier section would not have given.
+            changes = changes._replace(reasons=self._list_mapping_changes(earlier), where=None)
+        gaps = self._list_gaps(earlier, lost, record)
+        handover = Handover(lost, state, earlier, gaps=gaps, where=changes.where, own_ends=record.ends)
+        kept, dropped = self.hand_over_latest(handover, earlier, lost, changes)
+        self.audit(earlier)
+        entries = snapshot_registry.read_entries(live.spark, live.root, live.uuid)
+        if names := [entry.name for entry in entries if entry.name]:
+            self.warn(f"The undo deletes the snapshots that were taken since the backfill: {format_names(names)}.")
+        return Backfilled(
+            self.name,
+            self.options.dry_run,
+            is_undo=True,
+            differences=self.compare(earlier),
+            kept=kept,
+            dropped=dropped,
+            set_back=set_back,
+        )
+
+    def plan_switch(self, switch_id: str) -> Switch:
+        """Return the plan. The undone topic takes the place of any staged one until it is deleted."""
+        assert self.live is not None
+        side_topics.discard(self.lake.table, self.name, staged=True)
+        return Switch(switch_id, self.live.uuid, self._earlier.uuid, is_undo=True, version=self.audited, earlier=None)
+
+    def _list_set_back(self, earlier: TopicContext) -> list[str]:
+        """List what the section must say again for the earlier topic."""
+        declared = self.declared
+        lines = []
+        for side, text in (("key", declared.key), ("value", declared.value)):
+            stored = getattr(earlier.types, side)
+            if text is not None and not _has_columns(stored, frames.parse_type(earlier.spark, text, what=side), side):
+                lines.append(f"{side} = {format_value(_format_columns(stored))}")
+        if declared.partitions not in (None, earlier.partitions):
+            lines.append(f"partitions = {earlier.partitions}")
+        settings = config.parse(declared.settings)
+        wanted = config.TopicConfig({**earlier.settings, **settings}, earlier.lake_defaults())
+        if OrderingRule.from_config(wanted) != earlier.rule and earlier.rule.columns:
+            lines.append(f"order_by = {format_value(list(earlier.rule.columns))}")
+        elif OrderingRule.from_config(wanted) != earlier.rule:
+            lines.append(f"no order_by, and {staging.STRATEGY} = {format_value(earlier.rule.strategy)}")
+        for change in self._list_last_changes(earlier):
+            if change.option == loaded_with.CODE:
+                lines.append(f"the earlier code and arguments of the transform of {change.source}")
+            elif change.before is None:
+                lines.append(f"no {change.option} on {change.source}")
+            else:
+                lines.append(f"{change.option} = {format_value(change.before)} on {change.source}")
+        return lines
+
+    def _list_last_changes(self, earlier: TopicContext) -> list[loaded_with.LoadChange]:
+        return loaded_with.list_changes(earlier, self.sources, only_last=True)
+
+    def _list_mapping_changes(self, earlier: TopicContext) -> list[str]:
+        return [change.describe() for change in self._list_last_changes(earlier)]
+
+    def _has_unloaded_input(self, live: TopicContext, earlier: TopicContext) -> bool:
+        assert self.end is not None
+        loaded = read_positions(earlier.log, earlier.read_end())
+        return any(position > loaded.get(name, 0) for name, position in read_positions(live.log, self.end).items())
+
+    def _pass_on(self, live: TopicContext, earlier: TopicContext, lost: LostInput) -> None:
+        """Keep the input out of the earlier topic that was reverted or had keys erased since the switch."""
+        # The pause is the live topic's, and returns with the switch.
+        properties: dict[str, str | None] = {PAUSED: None}
+        properties |= reverted_input.combine_properties(earlier.properties, lost.build_properties())
+        if erased.read_erasures(live.spark, live.root, live.uuid):
+            own = [uuid for uuid in ANCESTORS.read(earlier.properties) if uuid != live.uuid]
+            lineage: dict[str, str] = {ANCESTORS: " ".join(own), RENAMED_KEYS: earlier.properties.get(RENAMED_KEYS, "")}
+            properties |= erased_keys.build_ancestry(earlier.log, live.uuid, lineage)
+        change_properties(earlier, properties)
+
+    def _repeat_reverts(self, earlier: TopicContext, lost: LostInput, record: Earlier) -> None:
+        """Revert in the earlier topic the files and table versions that it has too."""
+        loaded = set()
+        for load in Appends(earlier.log).list_loads():
+            loaded |= set(load.files) - set(load.reverted_files)
+        names = []
+        for load in lost.appends.list_loads():
+            names += [name for name in load.reverted_files if name in loaded]
+            is_shared = any(first < record.live_ends[index] for index, (first, _) in load.offsets.items())
+            if load.reverted and is_shared and not load.files:
+                self._report_unmatched(load)
+        # A corrected file has the name of the reverted one, and takes its place when the sources load.
+        current = {name for load in lost.appends.list_loads() for name in load.files if name not in load.reverted_files}
+        if names := [name for name in dict.fromkeys(names) if name not in current]:
+            revert_inputs(earlier, names, dry_run=False, reload=False)
+            earlier.refresh()
+
+    def _report_unmatched(self, load: Load) -> None:
+        self.require_confirmed(
+            f"the reverted load {load.id[:SHORT_ID_LENGTH]} was part of the backfill, and the earlier topic has its"
+            " records in other loads, so they would return. Pause the topic, and revert those loads after the undo.",
+            name="INPUT_MAY_RETURN",
+        )
+
+    def _list_gaps(self, earlier: TopicContext, lost: LostInput, record: Earlier) -> list[Gap]:
+        """List the parts of the live log whose input is gone, and that the earlier topic has never had."""
+        gaps = [gap._replace(first=max(gap.first, record.live_ends[gap.partition])) for gap in lost.gaps]
+        known = {entry.checksum for entry in Appends(earlier.log).entries if entry.is_file}
+        unknown = [entry for entry in (*lost.missing, *lost.overwritten) if entry.content not in known]
+        dumps = {name for source, item in lost.remainders if item.has_all_rows for name in source.identities}
+        outdated = {entry.name for name in dumps for entry in lost.loaded.get(name, ())}
+        files = {(entry.name, entry.content) for entry in unknown if entry.name not in outdated}
+        spans = list_file_spans(lost.appends, files)
+        return join_adjacent([*gaps, *(span for span in spans if span.first < record.live_ends[span.partition])])
+
+
+def _has_columns(stored: DataType, declared: DataType, side: str) -> bool:
+    """Return whether a declared type fits a topic. Input may have added value columns since it was declared."""
+    if side == "key":
+        return stored == declared
+    columns = flatten_type(side, stored)
+    return all(columns.get(name) == kind for name, kind in flatten_type(side, declared).items())
+
+
+def _format_columns(data_type: DataType) -> str:
+    if data_type.typeName() != "struct":
+        return format_ddl(data_type)
+    return ", ".join(
+        f"{quote_identifier(name)} {format_ddl(kind)}" for name, kind in flatten_type("", data_type).items()
+    )
