@@ -38,7 +38,7 @@ ROW_TYPE = LEDGER_ROW_TYPE
 DUMP = "dump"
 CORRECTION = "correction"
 # The fields of an entry that are stored only if they are set.
-OPTIONAL_FIELDS = ("revision", "unpacked", "dump", "skipped", "settings", "is_empty")
+OPTIONAL_FIELDS = ("revision", "unpacked", "dump", "skipped", "settings", "is_empty", "has_final_break")
 
 
 class _CacheKey(NamedTuple):
@@ -102,6 +102,7 @@ class LedgerEntry:
         skipped: Why the file was not loaded, if it is a copy or was set aside.
         settings: For a file that was set aside, a digest of the settings under which it failed.
         is_empty: None of its records were appended.
+        has_final_break: Its content is known to end with a line break.
         earlier: The entries that it has replaced under its name, oldest first.
     """
 
@@ -120,6 +121,7 @@ class LedgerEntry:
     reload: bool = False
     unplaced: bool = False
     is_empty: bool = field(default=False, compare=False)
+    has_final_break: bool = field(default=False, compare=False)
     earlier: tuple[LedgerEntry, ...] = field(default=(), compare=False, repr=False)
 
     @property
@@ -156,7 +158,7 @@ class SourceToken(Token):
     with a ``placement`` is a late file; any other correction replaces a reverted file. ``parts`` has each file in the
     order of the entries, or a whole dump, or each version of a table. It is empty if no input is read.
     ``repeats_file`` means that the file has grown, and starts with the rows of its previous revision.
-    ``day`` is the date in the name of a dump.
+    ``day`` is the date in the name of a dump. ``may_be_dump`` asks to check a file of changes for being a full dump.
     """
 
     source: str = ""
@@ -167,6 +169,7 @@ class SourceToken(Token):
     parts: tuple[InputPart, ...] = ()
     repeats_file: bool = False
     day: datetime.date | None = None
+    may_be_dump: bool = False
 
     @classmethod
     def of(
@@ -377,6 +380,7 @@ def _parse_entry(content: Mapping[str, Any], appended_ms: int) -> LedgerEntry:
         reload=content.get("reload", False),
         unplaced=content.get("unplaced", False),
         is_empty=content.get("is_empty", content.get("records") == 0),
+        has_final_break=content.get("has_final_break", False),
     )
 
 

@@ -43,6 +43,9 @@ NEW_DELETE_FLAG = "new_delete_flag"
 ONLY_KEYS = "only_keys"
 #: AWS DMS files have no header, so values may land in the wrong columns. Set ``columns``.
 GUESSED_COLUMNS = "guessed_columns"
+#: A change event without a schema has a decimal or bytes that can be read in two ways, or a number that ``DOUBLE``
+#: would round, so a wrong value is stored.
+DOUBTFUL_VALUE = "doubtful_value"
 COLUMN_HAZARDS = (
     MISSING_COLUMNS,
     MISSING_ORDER,
@@ -51,6 +54,7 @@ COLUMN_HAZARDS = (
     NEW_DELETE_FLAG,
     ONLY_KEYS,
     GUESSED_COLUMNS,
+    DOUBTFUL_VALUE,
 )
 
 # Hazards of a file as a whole.
@@ -61,11 +65,35 @@ REORDERED_FILES = "reordered_files"
 LATE_FILE = "late_file"
 #: A source's file has the content of an earlier one, so old rows return.
 COPIED_FILE = "copied_file"
-#: A file looks like a full dump, but its source has no ``sync``, so deleted rows stay.
+#: A file has nearly all live keys but lacks some, and its source has no ``sync``, so deleted rows stay.
 UNSYNCED_DUMP = "unsynced_dump"
 #: A dump has no rows, so every key is deleted. This needs confirmation under any policy.
 EMPTY_DUMP = "empty_dump"
-FILE_HAZARDS = (REORDERED_FILES, LATE_FILE, COPIED_FILE, UNSYNCED_DUMP, EMPTY_DUMP)
+#: A source's CSV file lacks the final line break that the last one had, so its last value may be cut short and later
+#: rows may be missing.
+CUT_FILE = "cut_file"
+#: A dump in parts has waited in vain for a part or for its marker, so keys may be deleted wrongly. This stops under any
+#: policy.
+INCOMPLETE_DUMP = "incomplete_dump"
+#: A new data file is in a subfolder of a source that is not ``recursive``, so its rows are missing.
+UNREAD_FOLDER = "unread_folder"
+#: All files that AWS DMS had written are gone, as after a ``TRUNCATE``, so deleted rows stay.
+REMOVED_FILES = "removed_files"
+#: A restore removed input that its source still has, so the next run would publish it again. This stops under any
+#: policy.
+RESTORED_INPUT = "restored_input"
+FILE_HAZARDS = (
+    REORDERED_FILES,
+    LATE_FILE,
+    COPIED_FILE,
+    UNSYNCED_DUMP,
+    EMPTY_DUMP,
+    CUT_FILE,
+    INCOMPLETE_DUMP,
+    UNREAD_FOLDER,
+    REMOVED_FILES,
+    RESTORED_INPUT,
+)
 
 # Hazards of the changes to a key.
 
@@ -85,6 +113,9 @@ REPEATED_INSERT = "repeated_insert"
 LOWERED_ORDER = "lowered_order"
 #: A Delta source removes the winning row of a key and keeps its older rows, so the removed values stay.
 REMOVED_WINNER = "removed_winner"
+#: Rows have left a Delta source that has no ``removed_rows``, and nothing shows whether they were deleted or only
+#: trimmed. Their keys are deleted. This stops under any policy.
+REMOVED_KEYS = "removed_keys"
 #: An old record follows a delete without a version, so the key returns.
 REVIVED_KEY = "revived_key"
 #: A record has the version of a row that a sync deleted, so the key returns.
@@ -114,6 +145,7 @@ KEY_HAZARDS = (
     REPEATED_INSERT,
     LOWERED_ORDER,
     REMOVED_WINNER,
+    REMOVED_KEYS,
     REVIVED_KEY,
     TIED_DELETE,
     UNORDERED_ROWS,

@@ -186,14 +186,16 @@ def _select(spark: SparkSession, location: str, *expressions: str) -> Any:
     return rows[0]
 
 
-def hash_file(spark: SparkSession, location: str, *, limit: int, head: int) -> tuple[str, bytes]:
-    """Return the SHA-256 digest of a file's first ``limit`` bytes, and up to ``head`` of those."""
+def hash_file(spark: SparkSession, location: str, *, limit: int, head: int, tail: int) -> tuple[str, bytes, bytes]:
+    """Return the SHA-256 digest of a file's first ``limit`` bytes, and their first ``head`` and last ``tail``."""
     content = _read_ahead.read(spark, location) if limit else b""
     if content is not None:
-        return hashlib.sha256(content[:limit]).hexdigest(), content[: min(limit, head)]
+        content = content[:limit]
+        return hashlib.sha256(content).hexdigest(), content[:head], content[-tail:]
     hashed = "content" if limit >= 2**31 else f"substring(content, 1, {limit})"
-    digest, start = _select(spark, location, f"sha2({hashed}, 256)", f"substring(content, 1, {min(limit, head)})")
-    return digest, bytes(start)
+    parts = (f"sha2({hashed}, 256)", f"substring(content, 1, {min(limit, head)})", f"substring({hashed}, -{tail})")
+    digest, start, end = _select(spark, location, *parts)
+    return digest, bytes(start), bytes(end)
 
 
 def open_file(spark: SparkSession, location: str) -> Any:

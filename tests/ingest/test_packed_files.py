@@ -37,7 +37,7 @@ def split(text, path, limit=1000):
 def test_the_data_file_of_an_archive_is_found(tmp_path, name):
     write_zip(tmp_path / name, {"out/": "", "README.txt": "hi", "__MACOSX/out/._d.csv": "x", "out/d.csv": CSV})
     assert read_only_file(tmp_path) == [{"id": "1", "qty": "5"}]
-    assert hash_unpacked(*list_files(str(tmp_path), recursive=False)).size == len(CSV)
+    assert hash_unpacked(*list_files(str(tmp_path), recursive=False)).unpacked.size == len(CSV)
 
 
 @pytest.mark.parametrize("name", ["d.zip", "d.csv.zip"])

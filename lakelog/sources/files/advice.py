@@ -5,16 +5,35 @@ from __future__ import annotations
 import glob
 import json
 from collections.abc import Mapping, Sequence
+from typing import NamedTuple
 
 from lakelog.errors import NOTHING_WRITTEN, InvalidRequest, Refused
 from lakelog.log.ledger import LedgerEntry
 from lakelog.model.hazards import Hazard
 from lakelog.model.hints import cli_hint, command_hint, locate_source_option, spell_option, spell_source_option
-from lakelog.model.input_settings import ALLOWED_HAZARDS, COPIED_FILE, EMPTY_DUMP, LATE_FILE
+from lakelog.model.input_settings import (
+    ALLOWED_HAZARDS,
+    COPIED_FILE,
+    EMPTY_DUMP,
+    INCOMPLETE_DUMP,
+    LATE_FILE,
+    REMOVED_FILES,
+)
 from lakelog.model.text import choose_hint, choose_source_hint, format_count
 from lakelog.sources.files.listing import File
 from lakelog.sources.files.name_order import ARRIVAL, MODIFIED, NAME
+from lakelog.sources.files.plan import WAIT_MINUTES
 from lakelog.sources.files.settings import DirectorySettings
+
+
+class Wait(NamedTuple):
+    """Why a dump in parts seems incomplete, and how to declare that such a dump is whole. Both are clauses."""
+
+    reason: str
+    remedy: str = ""
+
+    def __str__(self) -> str:
+        return "; ".join(filter(None, self))
 
 
 def list_exclude(name: str) -> list[str]:
@@ -43,23 +62,30 @@ def _advise_arrival() -> str:
     return f"If the last file to arrive should win, set {_spell_order(ARRIVAL)}."
 
 
-def advise_on_sync() -> str:
-    """Say how to settle whether the files are full dumps, as the end of a sentence."""
-    return f"set {locate_source_option('sync', True)}, or else {spell_source_option('sync', False)}."
-
-
-def describe_wait(done_file: str) -> str:
+def describe_wait(done_file: str) -> Wait:
     """Say what a dump in parts waits for."""
     if not done_file:
-        return "a part is still being written"
+        return Wait("a part is still being written")
     setting = locate_source_option("done_file", "")
-    return f"{done_file} has not followed its parts; if the sender writes none, set {setting}"
+    return Wait(f"{done_file} has not followed its parts", f"if the sender writes none, set {setting}")
 
 
-def describe_missing_parts(count: int, previous: str, expected: int) -> str:
+def describe_missing_parts(count: int, previous: str, expected: int) -> Wait:
     """Explain that a dump waits because it has fewer parts than the previous dump."""
     setting = locate_source_option("done_file", "")
-    return f"it has {format_count(count, 'part')}, and {previous} had {expected}; to load it as it is, set {setting}"
+    reason = f"it has {format_count(count, 'part')}, and {previous} had {expected}"
+    return Wait(reason, f"to load it as it is, set {setting}")
+
+
+def describe_incomplete_dump(name: str, wait: Wait) -> Hazard:
+    """Describe the hazard of a dump that has waited for its parts in vain."""
+    return Hazard(
+        f"The dump {name} has not changed for {WAIT_MINUTES} minutes, but seems incomplete: {wait.reason}. It would"
+        " delete the keys of any missing part.",
+        kind=INCOMPLETE_DUMP,
+        fix=f"Have the sender complete it{'; ' if wait.remedy else ''}{wait.remedy}.",
+        always_stops=True,
+    )
 
 
 def describe_late_dump(name: str, newer: str, *, by_name: bool) -> Hazard:
@@ -106,6 +132,26 @@ def describe_late_changes(name: str, newer: str, *, is_certain: bool) -> Hazard:
     else:
         remedy = f"To keep the later changes, set {_locate_order(NAME)}. {_advise_arrival()}"
     return Hazard(f"{problem} {remedy}", kind=LATE_FILE)
+
+
+def describe_late_load(name: str) -> Hazard:
+    """Describe the hazard of a full load from AWS DMS that follows changes."""
+    return Hazard(
+        f"The full load {name} arrived after change files. It replaces those changes even if they are newer.",
+        kind=LATE_FILE,
+        fix="To order both by their times, set compaction.strategy=column on the DMS timestamp column and rebuild the"
+        " latest table.",
+    )
+
+
+def describe_removed_files() -> Hazard:
+    """Describe the hazard of a folder from which AWS DMS may have removed a table."""
+    return Hazard(
+        "All DMS files that were loaded earlier are gone. DMS removes them when the table is truncated or dropped, and"
+        " sends no deletes, so the old rows would stay.",
+        kind=REMOVED_FILES,
+        fix="If that happened, sync a new full load to delete the old rows, and then accept this load.",
+    )
 
 
 def describe_overtaken(name: str, newer: str) -> str:

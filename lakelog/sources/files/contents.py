@@ -21,6 +21,8 @@ MAX_HEADS = 2000
 THREADS = min(2 * (os.cpu_count() or 1), 32)
 # Below this many bytes, starting threads takes longer than it saves.
 MIN_PARALLEL_BYTES = 1 << 20
+# What may follow a final line break: the rest of a wide character, spaces, or the end-of-file mark of DOS.
+PADDING = b"\0 \x1a"
 
 
 class Contents:
@@ -63,7 +65,13 @@ class Contents:
 
     def hash_unpacked(self, file: File) -> Unpacked | None:
         """Return the size and digest of the uncompressed content, or None if the file is damaged or not compressed."""
-        return self._hash_unpacked(file) if get_codec(file.name) else None
+        content = self._hash_unpacked(file) if get_codec(file.name) else None
+        return None if content is None else content.unpacked
+
+    def has_final_break(self, file: File) -> bool:
+        """Return whether a file's uncompressed content ends with a line break, in any encoding."""
+        content = self._hash_unpacked(file) if get_codec(file.name) else self._fingerprint(file)
+        return content is not None and content.tail.rstrip(PADDING).endswith((b"\n", b"\r"))
 
     def read_head(self, file: File) -> bytes:
         """Return a file's first bytes."""
@@ -79,6 +87,7 @@ class Contents:
             revision=revision,
             unpacked=self.hash_unpacked(file),
             dump="" if delivery == file.name else delivery,
+            has_final_break=self.has_final_break(file),
         )
 
 

@@ -102,12 +102,7 @@ def take_inventory(source: DirectorySettings, files: Sequence[File], entries: Ma
             if source.parts_by_date and _is_excluded_on_any_date(source, file.name):
                 name = file.name
             groups.setdefault(name, []).append(file)
-    # Earlier releases loaded each part on its own. A sender who then wrote no marker is not expected to now.
-    needs_marker = (
-        source.sync
-        and source.done_file
-        and (markers or not any(not entry.dump and _is_part(source, name) for name, entry in entries.items()))
-    )
+    needs_marker = source.sync and source.done_file
     for delivery in (item for name, parts in groups.items() for item in _split_by_job(Delivery(name, parts))):
         names = [file.name for file in delivery.files]
         # A dump without one of its parts would delete rows.
@@ -220,10 +215,6 @@ def _find_marker(dump: str, markers: Mapping[str, File]) -> File | None:
     while folder not in markers and "=" in posixpath.basename(folder):
         folder = posixpath.dirname(folder)
     return markers.get(folder)
-
-
-def _is_part(source: DirectorySettings, name: str) -> bool:
-    return bool(PART.search(name)) or _is_part_of_day(source, name)
 
 
 def _is_part_of_day(source: DirectorySettings, name: str) -> bool:

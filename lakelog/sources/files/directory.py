@@ -13,10 +13,10 @@ from lakelog.ingest.messages.decoding import normalize_decode
 from lakelog.ingest.options import FILE_OPTIONS, parse_value
 from lakelog.model.names import resolve_folder, to_local_path
 from lakelog.model.results import Taken
-from lakelog.sources.files import loading, uploads
+from lakelog.sources.files import loading, subfolders, uploads
 from lakelog.sources.files.deliveries import list_finished
 from lakelog.sources.files.listing import File, ends_line
-from lakelog.sources.files.plan import MTIME_TOLERANCE_MS
+from lakelog.sources.files.plan import MTIME_TOLERANCE_MS, is_overdue
 from lakelog.sources.files.remainder import find_remaining_files
 from lakelog.sources.files.settings import DirectorySettings
 from lakelog.sources.protocol import Backlog, ProgressCallback, ignore_progress
@@ -88,10 +88,10 @@ class DirectorySource(DirectorySettings):
 
     def find_backlog(self, topic: Topic) -> Backlog:
         """Find the new files."""
-        plan = loading.find_new_files(topic, self, find_copies=False).plan
+        plan = loading.find_new_files(topic, self, find_copies=False, find_stops=True).plan
         size_bytes = sum(file.size for file in plan.new)
         is_text = all(file.name.lower().endswith(TEXT_ENDS) for file in plan.new)
-        count = len(plan.new) + len(plan.obsolete)
+        count = len(plan.new) + len(plan.obsolete) + len(plan.stray)
         return Backlog(count, size_bytes, loading.report_plan(topic.name, self, plan), is_text)
 
     def watch(self, *, is_continuous: bool = False) -> DirectorySource:
@@ -112,10 +112,13 @@ class DirectorySource(DirectorySettings):
         """Hash the files' names, sizes and modification times. None if a file is too young to trust its time."""
         listed = self.list_files()
         files = [file for file in listed if self.takes(file.name) or self.is_marker(file.name)]
-        settled_ns = time.time_ns() - MTIME_TOLERANCE_MS * 1_000_000
-        if any(file.modified > settled_ns for file in files):
+        files += subfolders.list_candidates(self)
+        now_ns = time.time_ns()
+        if any(file.modified > now_ns - MTIME_TOLERANCE_MS * 1_000_000 for file in files):
             return None
-        return hashlib.sha256(repr([(file.name, file.size, file.modified) for file in files]).encode()).hexdigest()
+        # A file that waits becomes a hazard by time alone.
+        states = [(file.name, file.size, file.modified, is_overdue(file.modified, now_ns)) for file in files]
+        return hashlib.sha256(repr(states).encode()).hexdigest()
 
     def append(self, topic: Topic, on_progress: ProgressCallback = ignore_progress) -> Taken:
         """Append the new files."""

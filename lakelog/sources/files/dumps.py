@@ -5,29 +5,20 @@ from __future__ import annotations
 import contextlib
 import itertools
 from collections.abc import Sequence
-from typing import TYPE_CHECKING
 
+from lakelog.checks.unsynced_dumps import MIN_KEYS, MIN_SHARE
 from lakelog.errors import LakelogError
-from lakelog.ingest.columns import fold_name, list_names
+from lakelog.ingest.columns import fold_name
 from lakelog.ingest.inputs.opening import FileOptions
-from lakelog.model.names import quote_identifier
 from lakelog.sources.files.deliveries import group_by_date
 from lakelog.sources.files.file_rows import read_rows
 from lakelog.sources.files.listing import File
 
-if TYPE_CHECKING:
-    from lakelog.api.topic import Topic
-
 Keys = Sequence[tuple[str, ...]]
-# A dump repeats at least this share of the keys of the one before, and at least this many.
-MIN_SHARE = 0.8
-MIN_KEYS = 10
-# The number of rows that are compared, and of a source's first files among which a run looks for the pattern.
+# The number of rows that are compared.
 MAX_ROWS = 20_000
-FIRST_FILES = 5
 # The number of one date's files whose keys are read.
 MAX_PARTS = 8
-ADVICE = "If each file holds the whole table, rows that leave it stay live."
 
 
 def describe_dumps(earlier: File, later: File, options: FileOptions, keys: Sequence[str]) -> str | None:
@@ -60,41 +51,6 @@ def _describe_last_dates(files: Sequence[File], options: FileOptions, keys: Sequ
     return _compare(dates[0].name, earlier, dates[1].name, later)
 
 
-def find_first_dump(topic: Topic, files: Sequence[File], loaded: int, options: FileOptions) -> str | None:
-    """Describe the first new file that looks like a dump, unless an earlier run has already reported a dump.
-
-    ``files`` are in load order, and the first ``loaded`` of them are in the log. Call this before loading the rest.
-    """
-    keys = list_names("key", topic.types.key)
-    # Only the last two loaded files are compared again, to tell whether an earlier run has reported them.
-    for index in range(max(loaded - 1, 1), min(len(files), FIRST_FILES)):
-        if reason := describe_dumps(files[index - 1], files[index], options, keys):
-            return reason if index >= loaded else None
-    return None
-
-
-def compare_with_topic(topic: Topic, file: File, options: FileOptions, *, is_overwritten: bool = False) -> str | None:
-    """Say why a new file looks like a dump of the topic's rows, for a source whose earlier files are gone.
-
-    An overwritten file is often a dump. It counts as one even for a small table, if it replaces a few of the keys.
-    """
-    keys = list_names("key", topic.types.key)
-    later = read_keys(file, options, keys)
-    if len(later) < (2 if is_overwritten else MIN_KEYS):
-        return None
-    rows = (
-        topic.latest(fresh=True)
-        .selectExpr(*[f"string({quote_identifier(name)})" for name in keys])
-        .limit(MAX_ROWS)
-        .collect()
-    )
-    earlier = list(map(tuple, rows))
-    shared = len(set(earlier) & set(later))
-    if is_overwritten and len(earlier) / 2 < shared < len(earlier) <= len(set(later)):
-        return _describe("the topic", earlier, file.name, shared)
-    return _compare("the topic", earlier, file.name, later)
-
-
 def read_keys(file: File, options: FileOptions, keys: Sequence[str], limit: int = MAX_ROWS) -> Keys:
     """Return the keys of a file's first rows as text. An unreadable file has no keys; its load reports the error."""
     with contextlib.suppress(LakelogError):
@@ -109,8 +65,4 @@ def _compare(earlier_name: str, earlier: Keys, later_name: str, later: Keys) -> 
     is_unique = all(len(set(keys)) == len(keys) for keys in (earlier, later))
     if not is_unique or shared < max(MIN_KEYS, MIN_SHARE * len(earlier)):
         return None
-    return _describe(earlier_name, earlier, later_name, shared)
-
-
-def _describe(earlier_name: str, earlier: Keys, later_name: str, shared: int) -> str:
     return f"{later_name} looks like a full dump: it repeats {shared:,} of {len(earlier):,} keys of {earlier_name}."

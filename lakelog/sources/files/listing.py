@@ -8,7 +8,7 @@ import hashlib
 import os
 import stat
 import sys
-from collections.abc import Iterator, Sequence
+from collections.abc import Callable, Iterator, Sequence
 from dataclasses import dataclass
 from typing import TYPE_CHECKING, Any, NamedTuple
 
@@ -30,6 +30,8 @@ if TYPE_CHECKING:
 
 # The number of bytes kept from the start of a file, in which to find its header.
 MAX_HEADER_BYTES = 1 << 16
+# The number kept from its end. A line break takes four in UTF-32.
+TAIL_BYTES = 4
 # A file is unpacked to at most this multiple of its size, so that a crafted one cannot occupy the driver.
 MAX_UNPACKED_RATIO = 2000
 # Object stores where a directory exists only while it contains files.
@@ -49,10 +51,18 @@ class File(NamedTuple):
 
 @dataclass(frozen=True)
 class Fingerprint:
-    """A file's SHA-256 digest, and its first bytes."""
+    """A file's SHA-256 digest, and its first and last bytes."""
 
     digest: str
     head: bytes
+    tail: bytes
+
+
+class UnpackedContent(NamedTuple):
+    """What a compressed file holds, and the last bytes of that."""
+
+    unpacked: Unpacked
+    tail: bytes
 
 
 def list_files(directory: str, *, recursive: bool, marker: str = "") -> list[File]:
@@ -83,6 +93,53 @@ def list_files(directory: str, *, recursive: bool, marker: str = "") -> list[Fil
         printable = location if is_text(location) else ascii(location)
         raise NotReady(f"{printable} cannot be read: {error.strerror or error}.", effect=NOTHING_WRITTEN) from error
     return sorted(files, key=lambda file: file.name)
+
+
+def list_nested_files(directory: str, skips: Callable[[str], bool]) -> list[File]:
+    """List the files in a directory's subfolders, except in those for whose relative names ``skips`` is true.
+
+    A source does not load these files, so a folder that cannot be read, or that is a Delta table, is left out too.
+    """
+    path = to_local_path(directory)
+
+    def list_directly() -> list[File]:
+        return _list_nested_remotely(directory, skips) if path is None else _list_nested_locally(directory, path, skips)
+
+    def list_in_spark(spark: SparkSession) -> list[File]:
+        entries = spark_files.scan(spark, directory, recursive=True)
+        return [File(entry.name, _join_path(directory, entry.name), entry.size, entry.modified) for entry in entries]
+
+    with contextlib.suppress(OSError):
+        return sorted(file for file in input_access.access(directory, list_directly, list_in_spark) if "/" in file.name)
+    return []
+
+
+def _list_nested_locally(directory: str, path: str, skips: Callable[[str], bool]) -> list[File]:
+    files = []
+    for folder, folders, names in os.walk(path):
+        prefix = "" if folder == path else os.path.relpath(folder, path) + os.sep
+        is_table = DELTA_LOG in folders
+        folders[:] = [name for name in folders if not (is_table or skips(prefix + name))]
+        for name in names if prefix and not is_table else ():
+            with contextlib.suppress(OSError):
+                status = os.stat(os.path.join(folder, name))
+                if stat.S_ISREG(status.st_mode) and is_text(prefix + name):
+                    full_path = _join_path(directory, prefix + name)
+                    files.append(File(prefix + name, full_path, status.st_size, status.st_mtime_ns))
+    return files
+
+
+def _list_nested_remotely(directory: str, skips: Callable[[str], bool]) -> list[File]:
+    from pyarrow import fs
+
+    system, path = open_filesystem(directory)
+    files = []
+    for entry in system.get_file_info(fs.FileSelector(path.rstrip("/") or "/", allow_not_found=True)):
+        if entry.type == fs.FileType.Directory and not skips(entry.base_name):
+            with contextlib.suppress(OSError, InvalidRequest, NotFound):
+                below = _list_remote_files(_join_path(directory, entry.base_name), recursive=True)
+                files += [file._replace(name=f"{entry.base_name}/{file.name}") for file in below]
+    return files
 
 
 def _list_through_spark(spark: SparkSession, directory: str, recursive: bool, marker: str) -> list[File]:
@@ -237,7 +294,8 @@ def fingerprint_file(file: File, limit: int = sys.maxsize) -> Fingerprint:
     """Fingerprint a file, or its first ``limit`` bytes, in one read."""
 
     def hash_in_spark(spark: SparkSession) -> Fingerprint:
-        return Fingerprint(*spark_files.hash_file(spark, file.path, limit=min(limit, file.size), head=MAX_HEADER_BYTES))
+        size = min(limit, file.size)
+        return Fingerprint(*spark_files.hash_file(spark, file.path, limit=size, head=MAX_HEADER_BYTES, tail=TAIL_BYTES))
 
     with _translate_read_errors(file):
         return input_access.access(file.path, lambda: _fingerprint_directly(file, limit), hash_in_spark)
@@ -246,24 +304,28 @@ def fingerprint_file(file: File, limit: int = sys.maxsize) -> Fingerprint:
 def _fingerprint_directly(file: File, limit: int) -> Fingerprint:
     digest = hashlib.sha256()
     head = b""
+    tail = b""
     with input_access.open_directly(file.path) as stream:
         for block in _read_blocks(stream, limit):
             head = head or block[:MAX_HEADER_BYTES]
+            tail = block[-TAIL_BYTES:]
             digest.update(block)
-    return Fingerprint(digest.hexdigest(), head)
+    return Fingerprint(digest.hexdigest(), head, tail)
 
 
-def hash_unpacked(file: File) -> Unpacked | None:
+def hash_unpacked(file: File) -> UnpackedContent | None:
     """Hash what a compressed file holds. Return None if it cannot be unpacked."""
     digest = hashlib.sha256()
     size = 0
+    tail = b""
     with _open_file(file) as stream, contextlib.suppress(OSError, ValueError):
         for block in _read_blocks(decompress(stream, file.name), MAX_UNPACKED_RATIO * file.size):
             size += len(block)
+            tail = block[-TAIL_BYTES:]
             digest.update(block)
         # What lies beyond the limit may differ, so only the same compressed bytes count as equal.
         is_whole = size < MAX_UNPACKED_RATIO * file.size
-        return Unpacked(size, digest.hexdigest() if is_whole else fingerprint_file(file).digest)
+        return UnpackedContent(Unpacked(size, digest.hexdigest() if is_whole else fingerprint_file(file).digest), tail)
     return None
 
 

@@ -3,7 +3,9 @@
 from __future__ import annotations
 
 import contextlib
+import functools
 import itertools
+import time
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, replace
 from typing import TYPE_CHECKING, Any
@@ -19,20 +21,21 @@ from lakelog.log.ledger import LedgerEntry, SourceToken
 from lakelog.log.loads import Appends
 from lakelog.metadata.tail import read_log_end
 from lakelog.model.derived import records_times
-from lakelog.model.hazards import Hazard, apply_policy, is_reported, locate_hazard
-from lakelog.model.input_settings import ALLOWED_HAZARDS, HAZARD_POLICY, UNSYNCED_DUMP
+from lakelog.model.hazards import Hazard, apply_policy, is_accepted, is_reported, locate_hazard
+from lakelog.model.input_settings import ALLOWED_HAZARDS, CUT_FILE, HAZARD_POLICY, UNREAD_FOLDER
 from lakelog.model.mapping import DMS
 from lakelog.model.results import Appended, Taken, TakenBatch
 from lakelog.model.text import format_count
 from lakelog.model.warning import log_warning, warn
 from lakelog.recovery.revert.places import LoadOrder
 from lakelog.sources.append import try_append, try_record
-from lakelog.sources.files import advice, bad_files, batches, dumps, inherited, parts
+from lakelog.sources.files import advice, bad_files, batches, cuts, inherited, parts, subfolders, suspected_dumps
 from lakelog.sources.files.contents import Contents
+from lakelog.sources.files.deliveries import Delivery
 from lakelog.sources.files.described import describe_files
 from lakelog.sources.files.file_rows import read_rows
 from lakelog.sources.files.listing import File, ends_line, list_changed
-from lakelog.sources.files.plan import OUTDATED, REVERTED, Load, Plan
+from lakelog.sources.files.plan import IN_SUBFOLDER, OUTDATED, REVERTED, Load, Plan, is_overdue
 from lakelog.sources.files.planning.loads import plan_loads
 from lakelog.sources.files.settings import DirectorySettings
 from lakelog.sources.moved import require_unmoved
@@ -42,14 +45,6 @@ from lakelog.storage.many_files import FEW_FILES, read_in_few_tasks
 if TYPE_CHECKING:
     from lakelog.api.topic import Topic
 
-LATE_LOAD = (
-    "A LOAD file arrived after change files, so its rows replace those changes. If the changes are newer, set"
-    " compaction.strategy=column on the DMS timestamp column and rebuild the latest table."
-)
-FILES_GONE = (
-    "All DMS files that were loaded earlier are gone. DMS removes them when the table is truncated or dropped, and"
-    " sends no deletes. If that happened, sync a new full load to delete the old rows."
-)
 # The number of skipped files that a result names. Every run stores its result.
 MAX_SKIPPED = 100
 
@@ -84,9 +79,16 @@ class Listing:
 
 
 def find_new_files(
-    topic: Topic, source: DirectorySettings, files: Sequence[File] | None = None, *, find_copies: bool = True
+    topic: Topic,
+    source: DirectorySettings,
+    files: Sequence[File] | None = None,
+    *,
+    find_copies: bool = True,
+    find_stops: bool = False,
 ) -> Listing:
     """Plan the loads of ``files``, or of the whole directory. See `plan_loads`.
+
+    With ``find_stops``, the plan also has the dumps that have waited too long, and the stray files in subfolders.
 
     Costs a directory listing and one metadata query. Appended files whose size or mtime changed are read again.
 
@@ -99,6 +101,7 @@ def find_new_files(
     entries = ledger.read_entries(topic.log, *source.identities)
     contents = Contents()
     files = source.list_files() if files is None else files
+    read_withdrawn = functools.cache(lambda: _read_withdrawn(topic, source) if end.epoch else {})
     has_set_aside = any(entry.settings for entry in entries.values())
     try:
         plan = plan_loads(
@@ -109,7 +112,8 @@ def find_new_files(
             has_versions=topic.rule.versioned,
             settings=bad_files.hash_settings(topic, source) if has_set_aside else "",
             find_copies=find_copies,
-            read_withdrawn=lambda: _read_withdrawn(topic, source) if end.epoch else {},
+            read_withdrawn=read_withdrawn,
+            now_ns=time.time_ns() if find_stops else 0,
         )
     except LakelogError as error:
         extend_message(error, before=f"{topic.name}:")
@@ -123,6 +127,8 @@ def find_new_files(
             end=end,
             has_entry=lambda entry: _is_file_of(entry, by_name.get(entry.name), contents),
         )
+    if find_stops and is_reported(topic.config, UNREAD_FOLDER) and (nested := subfolders.list_candidates(source)):
+        plan.stray = subfolders.select_stray(source, nested, plan.new, entries, contents, read_withdrawn)
     return Listing(plan, entries, contents, end.epoch)
 
 
@@ -156,7 +162,7 @@ def append_new_files(
     try:
         # This terminates: each race lost to another process leaves fewer files to append.
         while not loader.follow_plan():
-            loader.listing = find_new_files(topic, source)
+            loader.listing = find_new_files(topic, source, find_stops=True)
     except LakelogError as error:
         taken = report_plan(topic.name, source, loader.listing.plan, loader.done)
         error.details = {**error.details, "taken": taken.to_dict()}
@@ -194,9 +200,8 @@ class _Loader:
         self.topic = topic
         self.source = source
         self.on_progress = on_progress
-        self.listing = find_new_files(topic, source)
+        self.listing = find_new_files(topic, source, find_stops=True)
         self.done: list[TakenBatch] = []
-        self._first_warnings: dict[str, int] = {}
         self._total = 0
         self._count = 0
 
@@ -211,12 +216,60 @@ class _Loader:
         self._count = 0
         if self._total > FEW_FILES:
             self.on_progress(0, self._total)
-        if loads and not self.done:
-            self._first_warnings = self._find_dump_warning()
-        if not all(map(self._load, batches.group_loads(self.topic, self.source, loads, self.listing.contents))):
-            return False
+        past = suspected_dumps.Past(self.listing.entries, plan.loaded, self.listing.contents)
+        loads = suspected_dumps.mark_suspects(self.topic, self.source, loads, past)
+        groups = batches.group_loads(self.topic, self.source, loads, self.listing.contents)
+        endings = cuts.LineEndings(self.source, self.listing.entries, plan.loaded, self.listing.contents)
+        is_checked = is_reported(self.topic.config, CUT_FILE)
+        for group, cut in (item for batch in groups for item in endings.split(batch, is_checked=is_checked)):
+            if cut is not None:
+                (load,) = group
+                if self.source.sync and load is not loads[-1]:
+                    self._pass_over(load, loads[-1])
+                    continue
+                hazard = self._bind(cut.describe(), load)
+                if not (is_overdue(cut.file.modified, time.time_ns()) or is_accepted(self.topic, hazard)):
+                    plan.waiting[load.delivery.name] = cut.describe_wait()
+                    return True
+                group = [replace(load, cut=hazard)]
+                endings.remember(cut.file)
+            if not self._load(group):
+                return False
+        if len(loads) < len(plan.loads):
+            return True
         # A copy is recorded after its original, so that no restore withdraws the original alone.
-        return not plan.obsolete or len(loads) < len(plan.loads) or self._record_obsolete(plan.obsolete)
+        return (not plan.obsolete or self._record_obsolete(plan.obsolete)) and self._stop_at_stray(plan.stray)
+
+    def _bind(self, hazard: Hazard, load: Load) -> Hazard:
+        """Return a hazard as that of a delivery, which the user then accepts by its content."""
+        located = locate_hazard(hazard, load.delivery.files[0].path)
+        located.binding = ledger.bind_files(self.listing.build_entries([load]))
+        return located
+
+    def _pass_over(self, dump: Load, newer: Load) -> None:
+        """Skip an incomplete dump, because a newer one decides all rows."""
+        plan = self.listing.plan
+        reason = f"{OUTDATED} {newer.delivery.name}"
+        plan.skipped[dump.delivery.name] = reason
+        plan.obsolete += [replace(entry, skipped=reason) for entry in self.listing.build_entries([dump])]
+
+    def _stop_at_stray(self, files: Sequence[File]) -> bool:
+        """Stop at a data file in a subfolder. If the user accepts that it is not loaded, record it as skipped."""
+        for index, file in enumerate(files):
+            load = Load(Delivery(file.name, [file]))
+            hazard = self._bind(subfolders.describe_stray(self.source, file, others=len(files) - index - 1), load)
+            try:
+                notices = apply_policy(self.topic, {hazard: 0})
+            except LakelogError as error:
+                extend_message(error, before=f"{self.topic.name}:")
+                raise
+            known = self.listing.entries.get(file.name)
+            entry = self.listing.contents.build_entry(file, file.name, 0 if known is None else known.revision + 1)
+            result = self._record([replace(entry, skipped=IN_SUBFOLDER)])
+            if result is None:
+                return False
+            self.done.append(build_batch([], replace(result, warnings=notices)))
+        return True
 
     def _record_obsolete(self, entries: Sequence[LedgerEntry]) -> bool:
         """Record copies and outdated dumps. The current rows need neither, but the history lacks such a dump."""
@@ -250,8 +303,7 @@ class _Loader:
             raise self._explain_stop(error, batch[0]) from error.__cause__
         if result is None:
             return False
-        result = replace(result, warnings={**result.warnings, **warnings, **self._first_warnings})
-        self._first_warnings = {}
+        result = replace(result, warnings={**result.warnings, **warnings})
         self.done.append(build_batch([file.name for file in files], result, sum(file.size for file in files)))
         self._count += len(files)
         self.on_progress(self._count, self._total)
@@ -300,7 +352,13 @@ class _Loader:
                 if not self.topic.revert(load, publish=False).repeated:
                     warn(f"{problem}, so that load was reverted.")
                     return True
-        warn(f"{problem}, and that load cannot be reverted. Look for a row whose key was cut short, and delete it.")
+        hazard = Hazard(
+            f"{problem}, and that load cannot be reverted. A row whose key was cut short may stay.",
+            kind=CUT_FILE,
+            fix="Look for that row, and delete it.",
+        )
+        for notice in apply_policy(self.topic, {self._bind(hazard, Load(Delivery(file.name, [file]))): 0}):
+            warn(notice)
         return False
 
     def _set_aside(self, load: Load, error: LakelogError) -> bool:
@@ -324,44 +382,20 @@ class _Loader:
         load = batch[0]
         name = load.delivery.name
         mapping = self.source.mapping
-        if load.hazard:
-            return apply_policy(self.topic, {locate_hazard(load.hazard, load.delivery.files[0].path): 0})
+        if hazards := [self._bind(hazard, load) for hazard in (load.hazard, load.cut) if hazard]:
+            return apply_policy(self.topic, dict.fromkeys(hazards, 0))
         if load.completes:
             return {f"{name} has grown since it was loaded, so all of it was loaded again.": 0}
-        if load.is_first_reuse and self._looks_for_dumps:
-            options = FileOptions.of(**self.source.files)
-            reason = dumps.compare_with_topic(self.topic, load.delivery.files[0], options, is_overwritten=True)
-            remedy = f"{dumps.ADVICE} To delete them, {advice.advise_on_sync()}"
-            if reason:
-                return apply_policy(
-                    self.topic, {Hazard(f"{reason} {remedy}", kind=UNSYNCED_DUMP, file=load.delivery.files[0].path): 0}
-                )
-            return {f"{name} has new content, which was loaded as further changes. {remedy}": 0}
+        if load.is_first_reuse and self.source.may_have_dumps:
+            return {f"{name} has new content, which was loaded as further changes.": 0}
         if mapping.preset == DMS and not load.is_correction:
             has_changes = not all(map(mapping.is_full_load, self.listing.entries))
             is_late = has_changes and mapping.is_full_load(name) and self.topic.rule.strategy == "offset"
-            warnings = {LATE_LOAD: is_late, FILES_GONE: self.listing.is_emptied}
-            return {warning: 0 for warning, applies in warnings.items() if applies}
+            hazards = [advice.describe_late_load(name)] if is_late else []
+            if self.listing.is_emptied and not self.done:
+                hazards.append(advice.describe_removed_files())
+            return apply_policy(self.topic, {self._bind(hazard, load): 0 for hazard in hazards})
         return {}
-
-    @property
-    def _looks_for_dumps(self) -> bool:
-        return self.source.may_have_dumps and is_reported(self.topic.config, UNSYNCED_DUMP)
-
-    def _find_dump_warning(self) -> dict[str, int]:
-        """Return a warning if a young source has files that look like full dumps, and no other way to delete rows."""
-        listing = self.listing
-        if len(listing.entries) >= dumps.FIRST_FILES or not self._looks_for_dumps:
-            return {}
-        options = FileOptions.of(**self.source.files)
-        if listing.is_emptied:
-            reason = dumps.compare_with_topic(self.topic, listing.new[0], options)
-        else:
-            loaded = {file.name: file for file in listing.plan.loaded}
-            files = [*(loaded[name] for name in self.source.sort(loaded)), *listing.new]
-            reason = dumps.find_first_dump(self.topic, files, len(loaded), options)
-        remedy = f"To delete them with the next file, {advice.advise_on_sync()}"
-        return {} if reason is None else {f"{reason} {dumps.ADVICE} {remedy}": 0}
 
 
 def append_batch(topic: Topic, source: DirectorySettings, batch: Sequence[Load], listing: Listing) -> Appended | None:
@@ -384,6 +418,7 @@ def append_batch(topic: Topic, source: DirectorySettings, batch: Sequence[Load],
     token = SourceToken.of(source.identity, listing.build_entries(batch), require_unchanged)
     parts = tuple(_describe_part(source, load, is_dated=records_times(topic.config)) for load in batch)
     token = replace(token, parts=parts, repeats_file=batch[0].completes is not None, day=batch[0].day)
+    token = replace(token, may_be_dump=batch[0].may_be_dump)
     if batch[0].is_correction or batch[0].placement:
         placement = batch[0].placement
         if placement is not None:

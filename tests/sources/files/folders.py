@@ -51,6 +51,9 @@ class Folder(Contents):
         self.reads += 1
         return hashlib.sha256(self.files[file.name][0][:size]).hexdigest()
 
+    def has_final_break(self, file):
+        return self.read(file.name).endswith(b"\n")
+
     def hash_unpacked(self, file):
         if not file.name.endswith(".gz"):
             return None
@@ -83,6 +86,7 @@ class PlannedTopic:
             self.folder,
             settings="s",
             read_withdrawn=self.withdrawn.copy,
+            now_ns=self.folder.now * 10**9,
         )
 
     def run(self):

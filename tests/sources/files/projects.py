@@ -39,7 +39,10 @@ class Project:
         path = Path("in", name)
         path.parent.mkdir(parents=True, exist_ok=True)
         path.write_text("\n".join(lines) + end)
-        os.utime(path, (time.time() - age,) * 2)
+        self.age(name, age)
+
+    def age(self, name, seconds):
+        os.utime(Path("in", name), (time.time() - seconds,) * 2)
 
     def call(self, command):
         result = self.cli(command)
@@ -58,7 +61,7 @@ class Project:
     def stop(self, hazard):
         """Run into a hazard, and return the message."""
         result = self.cli("run t --json")
-        assert result.code != 0, result
+        assert result.code != 0, result.err
         message = json.loads(result.out)["error"]["message"]
         assert f"--accept {hazard}:" in message, message
         return message

@@ -305,12 +305,24 @@ def test_dump_whose_bad_part_was_removed_deletes_nothing():
     assert deliver(topic) == 1
 
 
-def test_parts_in_the_ledger_of_an_earlier_release_need_no_marker():
+def test_parts_wait_for_their_marker_and_then_stop_even_if_parts_once_loaded_singly():
     topic = create(sync=True)
     topic.folder.write("d1/part-0.csv", encode([(1, 1)]))
     (file,) = topic.folder.list_files()
     topic.ledger.append(replace(topic.folder.build_entry(file, file.name), taken_ms=(START + 100) * 1000))
-    assert [deliver(topic), deliver(topic, "d2/part-0.csv:2")] == [None, 2]
+    assert [deliver(topic), deliver(topic, "d2/part-0.csv:2")] == [None, None]
+    topic.folder.now += 3600
+    assert "seems incomplete: _SUCCESS has not followed its parts" in deliver(topic)
+    topic.settings["done_file"] = ""
+    assert deliver(topic) == 2
+
+
+@pytest.mark.parametrize("names", [("d1", "d2"), ("2026-01-01", "2026-01-02"), ("zebra", "apple")])
+def test_an_incomplete_dump_does_not_stop_a_later_one(names):
+    topic = create(sync=True)
+    deliver(topic, f"{names[0]}/part-0.csv:1")
+    topic.folder.now += 86_400
+    assert [deliver(topic, f"{names[1]}/part-0.csv:2", f"{names[1]}/_SUCCESS"), deliver(topic)] == [2, 2]
 
 
 @pytest.mark.parametrize(

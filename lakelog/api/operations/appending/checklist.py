@@ -20,6 +20,7 @@ from lakelog.checks.partial import NO_RULES, complete_records
 from lakelog.checks.skipped_rows import flag_skipped_rows
 from lakelog.checks.soft_deletes import fill_deletes
 from lakelog.checks.split_keys import find_split_keys
+from lakelog.checks.unsynced_dumps import flag_unsynced_dump
 from lakelog.errors import build_needs_spark_error
 from lakelog.ingest.inputs.tabular import IS_UPDATE
 from lakelog.ingest.messages.kafka import KafkaRecords
@@ -158,6 +159,20 @@ def _flag_dropped_deletes(attempt: Attempt, request: Request) -> Request:
 
 # Stops if a key stays live because a transform has dropped its delete.
 DROPPED_DELETES = AppendCheck(name="dropped_deletes", applies=_has_dropped_deletes, on_records=_flag_dropped_deletes)
+
+
+def _flag_unsynced_dump(attempt: Attempt, request: Request) -> Request:
+    assert attempt.source_token is not None
+    current = CurrentRows(attempt.stored, attempt.log, attempt.end)
+    return flag_unsynced_dump(attempt.log, request, current, attempt.source_token)
+
+
+# Stops a source's file of changes that is a full dump, and lacks live keys.
+UNSYNCED_DUMPS = AppendCheck(
+    name="unsynced_dumps",
+    applies=lambda attempt: attempt.source_token is not None and attempt.source_token.may_be_dump,
+    on_records=_flag_unsynced_dump,
+)
 
 
 def _explain_carrying(attempt: Attempt) -> str | None:
@@ -357,6 +372,7 @@ CHECKS = Checklist(
         LATE_KEYS,
         UNKNOWN_KEYS,
         SKIPPED_ROWS,
+        UNSYNCED_DUMPS,
         COMPLETION,
         REWRITE,
         CORRECTED_FILES,

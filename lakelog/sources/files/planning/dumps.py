@@ -10,7 +10,7 @@ from lakelog.sources.files import advice
 from lakelog.sources.files.deliveries import Delivery, Inventory, is_dump_of_date
 from lakelog.sources.files.listing import File
 from lakelog.sources.files.name_order import ARRIVAL, MODIFIED, strip_codec
-from lakelog.sources.files.plan import OUTDATED, Load
+from lakelog.sources.files.plan import OUTDATED, Load, is_overdue
 from lakelog.sources.files.planning.planner import Planner, is_clearly_before
 from lakelog.sources.files.planning.policy import Policy
 
@@ -22,10 +22,24 @@ class DumpPlanner(Planner):
         if newer := self._find_newer_dump(delivery):
             self._mark_obsolete(delivery, f"{OUTDATED} {newer}")
             return True
-        if delivery.has_parts and (reason := self._explain_wait(delivery, inventory.markers)):
-            self.plan.waiting[delivery.name] = reason
-            return True
-        return False
+        wait = self._explain_wait(delivery, inventory.markers) if delivery.has_parts else None
+        if wait is None:
+            return False
+        if is_overdue(delivery.modified, self.now_ns) and not self._has_successor(delivery):
+            self.hazards[delivery.name] = advice.describe_incomplete_dump(delivery.name, wait)
+            return False
+        self.plan.waiting[delivery.name] = str(wait)
+        return True
+
+    def _has_successor(self, dump: Delivery) -> bool:
+        """Return whether a later dump has arrived, so that this one no longer decides any row."""
+        times = {item.delivery: item.modified for item in self.in_force}
+        times |= {item.name: item.modified for item in self.new}
+        return any(
+            self.order.precedes(dump.name, name)
+            or (is_clearly_before(dump.modified, modified) and not self.order.precedes(name, dump.name))
+            for name, modified in times.items()
+        )
 
     def _find_newer_dump(self, dump: Delivery) -> str | None:
         """Name a loaded dump that is certainly newer than ``dump``, and so makes it obsolete."""
@@ -39,7 +53,7 @@ class DumpPlanner(Planner):
             newer = self._list_loaded_after(entry)
         return newer[-1].delivery if newer else None
 
-    def _explain_wait(self, dump: Delivery, markers: Mapping[str, File | None]) -> str | None:
+    def _explain_wait(self, dump: Delivery, markers: Mapping[str, File | None]) -> advice.Wait | None:
         """Say why a dump in parts is incomplete, or return None if it is whole."""
         parts = [entry for entry in self.entries.values() if entry.dump == dump.name]
         last_ms = max((entry.taken_ms for entry in parts), default=0)
@@ -48,7 +62,7 @@ class DumpPlanner(Planner):
         gone = before.keys() - files.keys()
         is_kept = [files[name].modified == entry.modified for name, entry in before.items() if name not in gone]
         if gone and any(is_kept):
-            return f"{min(gone)} is missing"
+            return advice.Wait(f"{min(gone)} is missing")
         if reason := self._explain_missing_parts(dump, markers.get(dump.name)):
             return reason
         if dump.name not in markers:
@@ -67,7 +81,7 @@ class DumpPlanner(Planner):
             return advice.describe_wait(self.source.done_file)
         return None
 
-    def _explain_missing_parts(self, dump: Delivery, marker: File | None) -> str | None:
+    def _explain_missing_parts(self, dump: Delivery, marker: File | None) -> advice.Wait | None:
         """Explain why a dump waits if it has fewer parts than the previous dump.
 
         The dump counts as complete anyway if it has nearly as many bytes, or if a marker followed its parts.

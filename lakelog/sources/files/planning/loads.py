@@ -13,7 +13,7 @@ from lakelog.sources.files.contents import Contents
 from lakelog.sources.files.deliveries import take_inventory
 from lakelog.sources.files.listing import File
 from lakelog.sources.files.name_order import ARRIVAL
-from lakelog.sources.files.plan import MTIME_TOLERANCE_MS, OUTDATED, REVERTED, Plan
+from lakelog.sources.files.plan import IN_SUBFOLDER, MTIME_TOLERANCE_MS, OUTDATED, REVERTED, Plan
 from lakelog.sources.files.planning.changes import ChangePlanner
 from lakelog.sources.files.planning.dumps import DumpPlanner
 from lakelog.sources.files.planning.policy import resolve_policy
@@ -30,6 +30,7 @@ def plan_loads(
     settings: str = "",
     find_copies: bool = True,
     read_withdrawn: Callable[[], Mapping[str, int]] = dict,
+    now_ns: int = 0,
 ) -> Plan:
     """Compare a listing with the ledger.
 
@@ -38,6 +39,7 @@ def plan_loads(
         settings: A digest of how files are read. A file that was set aside under another one is tried again.
         find_copies: Read new files to recognize their content. Otherwise a copy counts as a load.
         read_withdrawn: Returns when each file that a restore removed was first loaded. Called only for a late file.
+        now_ns: The time, by which a dump that waits for its parts becomes a hazard. By default, it keeps waiting.
 
     Raises:
         Refused: A loaded file was rewritten, and is not the next delivery under its name (SOURCE_FILE_CHANGED).
@@ -46,7 +48,8 @@ def plan_loads(
     inventory = take_inventory(source, files, entries)
     plan = Plan(passed_over=inventory.unfinished, skipped=inventory.skipped)
     unchanged = set()
-    void_reasons = _list_void_reasons(entries)
+    # Only a source that has become recursive lists the files that it had skipped in subfolders.
+    void_reasons = {*_list_void_reasons(entries), IN_SUBFOLDER}
     for file in (file for delivery in inventory.deliveries for file in delivery.files):
         entry = entries.get(file.name)
         if (
@@ -68,7 +71,15 @@ def plan_loads(
         policy = resolve_policy(source, has_versions=has_versions)
         create_planner = DumpPlanner if source.sync else ChangePlanner
         planner = create_planner(
-            source, entries, contents, plan, new=new, unchanged=unchanged, policy=policy, read_withdrawn=read_withdrawn
+            source,
+            entries,
+            contents,
+            plan,
+            new=new,
+            unchanged=unchanged,
+            policy=policy,
+            read_withdrawn=read_withdrawn,
+            now_ns=now_ns,
         )
         planner.add_loads(inventory, find_copies=find_copies and not source.is_change_stream)
         # Record versions protect newer rows from a late file of changes, but not from a dump, which deletes by absence.

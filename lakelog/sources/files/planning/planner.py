@@ -41,6 +41,7 @@ class Planner(ABC):
         unchanged: set[str],
         policy: Policy,
         read_withdrawn: Callable[[], Mapping[str, int]],
+        now_ns: int,
     ) -> None:
         self.source = source
         self.entries = entries
@@ -49,6 +50,7 @@ class Planner(ABC):
         self.new = new
         self.unchanged = unchanged
         self.policy = policy
+        self.now_ns = now_ns
         self.read_withdrawn = functools.cache(read_withdrawn)
         history = [revision for entry in entries.values() for revision in (*entry.earlier, entry)]
         # The ledger's times outlast a copy of the folder.
