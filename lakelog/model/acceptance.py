@@ -95,6 +95,11 @@ def find_accepted_offsets(accepted: Sequence[str], start: str) -> dict[str, int]
     return {}
 
 
+def get_kind(hazard_id: str) -> str:
+    """Return the kind of hazard that an id is for."""
+    return hazard_id.partition(":")[0]
+
+
 def parse_ids(given: object) -> list[str]:
     """Return the ids that a user gave as one text or as a list. Raises `InvalidRequest` if one is malformed."""
     texts = list(given) if isinstance(given, (list, tuple)) else [given]

@@ -22,7 +22,6 @@ Listener = Callable[[LakelogWarning], None]
 LOGGER = logging.getLogger("lakelog")
 # Those who follow `log_warning`, in any thread.
 _followers: list[Listener] = []
-_alerts: ContextVar[list[str] | None] = ContextVar("alerts", default=None)
 
 
 def _issue_python_warning(warning: LakelogWarning) -> None:
@@ -50,26 +49,6 @@ def log_warning(template: str, *values: object) -> None:
     for follow in list(_followers):
         follow(LakelogWarning(template % values))
     LOGGER.warning(template, *values)
-
-
-def alert(topic: str, text: str) -> None:
-    """Report input that needs a person although the run succeeds, such as a file that was set aside or is overdue.
-
-    A run posts the text to the webhook, unless the topic's previous run had it too. So it must not count minutes.
-    """
-    if (alerts := _alerts.get()) is not None and text not in alerts:
-        alerts.append(text)
-    log_warning("%s: %s", topic, text)
-
-
-@contextmanager
-def record_alerts(texts: list[str]) -> Iterator[None]:
-    """Add the text of each `alert` of the block to ``texts``."""
-    token = _alerts.set(texts)
-    try:
-        yield
-    finally:
-        _alerts.reset(token)
 
 
 @contextmanager

@@ -41,7 +41,7 @@ from lakelog.run.leases import heartbeat, lease, runs_table
 from lakelog.run.leases.lease import LEASE_MS, Lease
 from lakelog.run.paused import run_unless_paused
 from lakelog.run.provenance import get_versions, has_versions, hash_configuration, read_topic_state
-from lakelog.run.reporting import report_files
+from lakelog.run.reporting import attention, report_files
 from lakelog.run.reporting.backlog import find_backlog_after_run
 from lakelog.run.steps import IDLE_STEPS, MAX_IDLE_MS, STEPS, STEPS_AFTER_FAILURE, RunContext, StepResult
 from lakelog.snapshots.take import MAX_REBUILD_COUNT
@@ -200,6 +200,8 @@ def execute(engines: Engines, request: RunRequest, signals: Signals, *, defers: 
         pause=state.pause,
         waiting_for=waiting_for,
     )
+    if work is not None:
+        result = _add_alerts(result, work.previous, lake.clock())
     if work is not None and not signals.session_ended():
         is_unread = state.pause or waiting_for
         sources = [source.watch() for source in work.sources] if is_unread else work.sources
@@ -211,6 +213,23 @@ def execute(engines: Engines, request: RunRequest, signals: Signals, *, defers: 
         )
     LOGGER.info("%s: run %s ended with outcome %s after %.1f s", result.topic, result.run, outcome, result.seconds)
     return result
+
+
+def _add_alerts(result: Run, previous: Mapping[str, Any], now: int) -> Run:
+    """Add and show the alerts that no earlier run has had."""
+    earlier = (previous.get("schedule") or {}).get("sightings", {})
+    step = result.step("append")
+    sources = step.report["sources"] if step is not None and step.report else []
+    alerts, sightings = attention.select_new(list(attention.list_findings(result.topic, sources, now)), earlier, now)
+    if result.error is not None or not sources:
+        # The run may not have seen everything that still needs attention.
+        sightings = earlier | sightings
+    for text in alerts:
+        log_warning("%s needs attention: %s", result.topic, text)
+    schedule = result.schedule.copy()
+    if sightings:
+        schedule["sightings"] = sightings
+    return replace(result, alerts=alerts, schedule=schedule)
 
 
 def record(engines: Engines, results: Sequence[Run], signals: Signals) -> list[Run]:

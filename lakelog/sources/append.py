@@ -85,9 +85,13 @@ def prepare_sources(context: TopicContext, sources: Sequence[Source]) -> Sequenc
 
 
 def _append_source(topic: Topic, source: Source, on_progress: ProgressCallback) -> Taken:
-    """Append from a source. If it may lack what it needs to skip reverted versions, say how to give that up."""
+    """Append from a source, and add to an error what the source can lose or may have lost."""
     try:
         return source.append(topic, on_progress)
+    except InvalidRequest as error:
+        if "hazards" in error.details:
+            extend_message(error, after=source.describe_expiry())
+        raise
     except (NotFound, Refused) as error:
         skipped = read_skipped(topic._context.properties, source.identity)
         is_expired = isinstance(error, NotFound) or error.name == "SOURCE_EXPIRED"

@@ -64,6 +64,7 @@ class Source(ABC):
         SETTINGS: The types of its settings, besides ``KIND``, ``name`` and the mapping options.
         CONNECTORS: The Spark connectors that a session needs to read it, such as ``kafka``.
         DIGESTS_ITS_READ: After `append`, `read_digest` describes what that read. A table may change and change back.
+        EXPIRY: How the source can lose the input that waits behind a stop, if it can.
         name: The source's name in the ledger, if the user chose one.
         mapping: How its rows become records.
         transform: The function through which its rows pass before the mapping.
@@ -76,6 +77,7 @@ class Source(ABC):
     SETTINGS: ClassVar[Mapping[str, SettingType]]
     CONNECTORS: ClassVar[tuple[str, ...]] = ()
     DIGESTS_ITS_READ: ClassVar[bool] = False
+    EXPIRY: ClassVar[str] = ""
     name: str | None
     mapping: RowMapping
     transform: Transform | None = None
@@ -114,6 +116,10 @@ class Source(ABC):
     def delta_table(self) -> TableRef | None:
         """The Delta table that the source reads, which may be another topic's published table."""
         return None
+
+    def describe_expiry(self) -> str:
+        """Return `EXPIRY`, or for a source that wraps another, the sentence of that one."""
+        return self.EXPIRY
 
     def describe_settings(self) -> dict[str, Any]:
         """Return what determines the source's behavior, for the digest of a run's configuration."""

@@ -14,6 +14,8 @@ from lakelog.model.transform import Transform
 from lakelog.sources.append import append_from
 from lakelog.sources.files.directory import DirectorySource
 from lakelog.sources.table import TableSource
+from tests.job.idle_lakes import WEBHOOK
+from tests.job.webhooks import receive_alerts
 from tests.printed import find_commands, run_printed, split_command
 
 pytestmark = pytest.mark.long
@@ -161,5 +163,20 @@ def test_a_tie_stops_only_if_its_rows_differ_and_would_win(lake, spark, tmp_path
         InvalidRequest, match="same at for 1 key.* For example: id=1.*second ordering column"
     ) as stopped:
         commit((1, "paid", 2), (1, "pending", 2))
+    assert "VACUUM of the source can remove the waiting versions" in stopped.value.fix
     topic.resume(accept=stopped.value.details["accept"])
     assert commit((4, "new", 1)).records == 3
+
+
+def test_input_that_is_set_aside_or_quarantined_alerts_once(project, cli, monkeypatch):
+    project(orders="")
+    settings = Path("lakelog.toml")
+    settings.write_text(settings.read_text().replace("true}", 'true, "quality.on.failure" = "quarantine"}') + WEBHOOK)
+    deliver("orders/2026-01-01.csv", "id,v,n", "1,a,1", "2,b,many")
+    deliver("orders/2026-01-02.csv", "<html>", "Bad gateway")
+    assert cli("apply").code == 0
+    with receive_alerts(monkeypatch) as receiver:
+        first, second = cli("run orders --quiet"), cli("run orders --quiet")
+    assert (first.code, second.code) == (0, 0), first
+    assert (first.err.count("orders needs attention: "), second.err) == (2, "")
+    assert receiver.list_events() == [("orders", "attention")] * 2

@@ -73,14 +73,16 @@ def test_both_writers_name_the_row_and_the_value(lake, write_csv):
     assert reject(topic.append, path).details["hazards"] == expect(f"{path}, line", 2)
     native = Lake(lake.root).topic("t")
     records = to_records(HARMLESS + HARMFUL)
-    for source in (records, pyarrow.Table.from_pylist(records)):
-        assert reject(native.append, source).details["hazards"] == expect("record", 0)
+    table = pyarrow.Table.from_pylist(records)
+    assert reject(native.append, table).details["hazards"] == expect("record", 0)
 
     topic.configure({"input.hazards.allowed": "empty_order,future_order,padded_key"})
-    error = reject(native.append, records)
+    error = reject(native.append, table)
     assert error.details["hazards"] == expect("record", 0)[3:]
     assert "'empty_order,future_order,padded_key,leading_zeros'" in error.fix
     assert native.append(to_records(HARMLESS)).offsets == {0: (4, 8)}
+    # Records never stop.
+    assert set(expect("record", 0)[3:]) <= set(native.append(records).warnings)
 
 
 @pytest.mark.long
@@ -130,8 +132,8 @@ def test_messages_and_record_timestamps(lake, write_file):
     path = write_file("in.json", '{"id": "017", "qty": 1}')
     assert "id has leading zeros" in str(reject(topic.append, path, decode="json"))
     for writer in (topic, Lake(lake.root).topic("t")):
-        error = reject(writer.append, {"id": 1, "qty": 1, "_timestamp": 32503680000000})
-        assert "record 0: timestamp is '3000-01-01 00:00:00'" in str(error)
+        (notice,) = writer.append({"id": 1, "qty": 1, "_timestamp": 32503680000000}).warnings
+        assert "record 0: timestamp is '3000-01-01 00:00:00'" in notice
 
 
 @pytest.mark.long

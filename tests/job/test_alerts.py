@@ -1,10 +1,15 @@
 """Webhook alerts of single runs, against a server on loopback."""
 
+from dataclasses import replace
+
 import pytest
 
-from lakelog import InvalidConfig
+from lakelog import InvalidConfig, InvalidRequest
 from lakelog.project.settings import load
-from lakelog.run.reporting.alerts import build_body
+from lakelog.run.reporting.alerts import Alerts, build_body
+from lakelog.run.reporting.attention import HOUR_MS, list_findings, select_new
+from lakelog.run.run import build_unstarted
+from lakelog.sources.files.bad_files import SET_ASIDE
 from tests.job.idle_lakes import PRICES, WEBHOOK, configure, unpack
 from tests.job.webhooks import SECRET_PATH, receive_alerts
 
@@ -79,3 +84,41 @@ def test_long_list_of_topics_is_cut_in_the_text_only():
     body = build_body("/lake", dict.fromkeys(f"t{number}" for number in range(25)))
     assert body["text"].endswith("t19 recovered.\nAnd 5 more. See `lakelog status`.")
     assert len(body["lakelog"]["events"]) == 25
+
+
+def test_each_stop_and_each_alert_is_posted_once(receiver):
+    def stop(file, *ids):
+        return build_unstarted("/lake", "t", InvalidRequest("x" * 600, accept=list(ids), file=file), 0)
+
+    alerts = Alerts(pytest.fail)
+    alerted = replace(stop("2.csv", "late_file:2"), alerts=["1.csv was set aside."])
+    reports = [stop("1.csv", "late_file:1"), stop("1.csv", "late_file:1"), stop("2.csv", "late_file:2")]
+    for report in [*reports, alerted, alerted]:
+        alerts.send("env:HOOK", "/lake", [report], None)
+    assert receiver.list_events() == [("t", "failed"), ("t", "failed"), ("t", "attention")]
+    assert receiver.bodies[1]["text"].endswith("resume(accept=['late_file:2']).")
+    assert receiver.bodies[2]["text"].endswith("t needs attention: 1.csv was set aside.")
+
+
+def tell(*runs):
+    """Return the alerts of runs, each given as its minute and the fields of its source's report."""
+    sightings = {}
+    told = []
+    for minute, fields in runs:
+        now = HOUR_MS * minute // 60
+        taken = {"source": "in", "kind": "file", "skipped": {}, "waiting": {}, "batches": [], **fields}
+        texts, sightings = select_new(list(list_findings("t", [taken], now)), sightings, now)
+        told.append(len(texts))
+    return told
+
+
+def test_input_that_needs_attention_is_told_once():
+    aside = {"skipped": {"1.csv": SET_ASIDE, "1.md5": "a checksum"}}
+    assert tell((0, aside), (5, aside), (9000, aside), (9100, {}), (9200, aside)) == [1, 0, 0, 0, 1]
+    waiting = {"waiting": {"day=1": "it has no _SUCCESS"}}
+    assert tell((0, waiting), (59, waiting), (60, waiting), (9000, waiting)) == [0, 0, 1, 0]
+    assert tell((0, waiting), (30, {}), (60, waiting)) == [0, 0, 0]
+    files = [{"batches": [{"quarantined": 2, "version": version}]} for version in (7, 8, 9)]
+    assert tell((0, files[0]), (1, {}), (2, files[1])) == [1, 0, 1]
+    ranges = [{**fields, "kind": "range"} for fields in files]
+    assert tell((0, ranges[0]), (1, {}), (2, ranges[1]), (60, ranges[2])) == [1, 0, 0, 1]

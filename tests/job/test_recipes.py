@@ -36,10 +36,9 @@ def test_crontab() -> None:
         *when, user, command = line.split(" ", 6)
         assert CRON.fullmatch(" ".join(when)) and user == "lakelog"
         assert not re.search(r"(?<!\\)%", command), "cron ends the command at a %"
-        assert re.match(r"flock -n -E 0 \$LOCKS/[\w-]+ timeout [1-4]h \$PYTHON ", command), (
+        assert re.match(r"\(?flock -n -E 0 \$LOCKS/[\w-]+ timeout [1-4]h \$PYTHON ", command), (
             "each job needs a lock and a timeout"
         )
-        assert re.search(r">>(\$LOGS/\w+\.log) 2>&1 \|\| tail -n 3 \1$", command), "prints only where it failed"
         command = command.replace("\\%", "%")
         subprocess.run(["sh", "-n", "-c", command], check=True)
         calls = parsed(command)
@@ -54,12 +53,28 @@ def test_cron_job_skips_itself_but_waits_for_no_other(tmp_path: Path) -> None:
     job.write_text("#!/bin/sh\necho start >>events; until [ -e go ]; do sleep 0.02; done; echo end >>events\n")
     job.chmod(0o700)
     variables = {"PATH": "/usr/bin:/bin", "PYTHON": str(job), **dict.fromkeys(("LOCKS", "LOGS"), ".")}
-    commands = re.findall(r" lakelog (flock .*)", (JOBS / "cron" / "lakelog.crontab").read_text(encoding="utf-8"))
+    commands = re.findall(r" lakelog (\(?flock .*)", (JOBS / "cron" / "lakelog.crontab").read_text(encoding="utf-8"))
     started = f'until [ "$(wc -l <events)" = {len(commands)} ]; do sleep 0.02; done'
     script = " & ".join([*commands, "; ".join([started, *commands, "touch go", "wait"])])
     (tmp_path / "events").touch()
     subprocess.run(["sh", "-c", script], cwd=tmp_path, env=variables, check=True, timeout=60)
     assert (tmp_path / "events").read_text().split() == ["start"] * len(SCHEDULED) + ["end"] * len(SCHEDULED)
+
+
+@pytest.mark.skipif(shutil.which("flock") is None, reason="flock is not installed")
+@pytest.mark.parametrize(
+    ("line", "code", "mailed"), [("Warning: a notice", 0, 0), ("t needs attention: a file", 0, 1), ("Error", 2, 2)]
+)
+def test_cron_mails_only_failures_and_alerts(tmp_path: Path, line: str, code: int, mailed: int) -> None:
+    job = tmp_path / "job"
+    job.write_text(f"#!/bin/sh\necho '{line}' >&2; exit {code}\n")
+    job.chmod(0o700)
+    variables = {"PATH": "/usr/bin:/bin", "PYTHON": str(job), **dict.fromkeys(("LOCKS", "LOGS"), ".")}
+    commands = re.findall(r" lakelog (\(?flock .*)", (JOBS / "cron" / "lakelog.crontab").read_text(encoding="utf-8"))
+    script = "; ".join([*commands, "true"])
+    done = subprocess.run(["sh", "-c", script], cwd=tmp_path, env=variables, check=True, capture_output=True, text=True)
+    assert (done.stdout.count(line), done.stderr) == (mailed, "")
+    assert line in (tmp_path / "run.log").read_text()
 
 
 # ---- systemd ----

@@ -123,6 +123,9 @@ def print_status(
             output.print_message(f"{topic.topic}: {sentence}")
         if topic.pause is not None:
             output.print_line(f"{topic.topic}: {topic.pause.describe()}")
+        if topic.topic in freshness and freshness[topic.topic].stopped_at:
+            message = drop_subject(str(freshness[topic.topic].last_error), topic.topic)
+            output.print_line(f"{topic.topic}: the last run stopped: {message}")
         if topic.topic in freshness and (lookups := freshness[topic.topic].waiting_for):
             output.print_line(f"{topic.topic}: in the last run, its sources were {describe_wait(lookups)}.")
         for sentence in describe_retained(topic, details=details):
@@ -165,7 +168,7 @@ def describe_freshness(topic: str, freshness: Freshness | None) -> list[str]:
     sentences = []
     if freshness.last_outcome == KILLED:
         sentences.append("the last run was killed. The next run continues where it stopped.")
-    elif freshness.last_outcome == FAILED:
+    elif freshness.last_outcome == FAILED and not freshness.stopped_at:
         sentences.append(f"the last run failed: {drop_subject(str(freshness.last_error), topic)}")
     if freshness.last_outcome is not None or freshness.running or freshness.stale:
         age_ms = freshness.last_success_age_ms
@@ -248,6 +251,8 @@ def describe_state(topic: TopicStatus, freshness: Freshness | None) -> str:
         return "paused"
     if topic.last_verdict is not None and topic.last_verdict["outcome"] in (FAILED, BROKEN):
         return f"check {topic.last_verdict['outcome']}"
+    if freshness.stopped_at:
+        return "stopped"
     if freshness.last_outcome in (FAILED, KILLED):
         return f"run {freshness.last_outcome}"
     if freshness.unreadable:

@@ -33,6 +33,13 @@ class TableState(TypedDict, total=False):
     merged: dict[str, int]
 
 
+class Sighting(TypedDict):
+    """Since when runs have seen some input that needs attention, and whether one has told of it."""
+
+    since: int
+    is_told: bool
+
+
 class Schedule(TypedDict, total=False):
     """What a run passes on to the next. See `Run.schedule`."""
 
@@ -48,6 +55,7 @@ class Schedule(TypedDict, total=False):
     properties: dict[str, str]
     # The input that a repaired log must keep out. See `topic_definition.report_reverted`.
     reverted: dict[str, Any]
+    sightings: dict[str, Sighting]
 
 
 @dataclass(frozen=True)
@@ -159,6 +167,7 @@ class Run(Result):
         pause: The pause because of which the run skipped the topic, or its remaining steps.
         view: The catalog view that readers query, if the topic has no published table.
         waiting_for: The topics of ``after`` because of which the run left its sources unread, each with the reason.
+        alerts: The input that this run is the first to find set aside, quarantined or overdue.
     """
 
     _SHOWN = ("topic", "outcome", "exit_code", "seconds", "counts", "error", "pause")
@@ -192,11 +201,12 @@ class Run(Result):
     view: str | None = None
     waiting_for: dict[str, str] = field(default_factory=dict)
     history: dict[str, Any] | None = None
+    alerts: list[str] = field(default_factory=list)
 
     @property
     def is_idle(self) -> bool:
-        """Whether the run did not fail, and no step had anything to do."""
-        return self.error is None and all(step.outcome in (NOTHING, SKIPPED) for step in self.steps)
+        """Whether the run did not fail or alert, and no step had anything to do."""
+        return self.error is None and not self.alerts and all(step.outcome in (NOTHING, SKIPPED) for step in self.steps)
 
     def step(self, name: str) -> Step | None:
         """Return a step by name, or None if the run did not reach it."""

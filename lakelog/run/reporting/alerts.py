@@ -1,4 +1,4 @@
-"""Post to a webhook when a topic's run starts to fail or finds it paused, and when it succeeds again.
+"""Post to a webhook when a topic's run starts to fail, finds it paused or has an alert, and when it succeeds again.
 
 The URL is a secret, so no message contains it. A webhook that fails only causes a warning.
 """
@@ -17,6 +17,8 @@ from urllib.parse import urlsplit
 from lakelog.errors import InvalidConfig
 from lakelog.ingest.messages.credentials import resolve_references
 from lakelog.metadata.pause import TOPIC_PAUSED
+from lakelog.model.acceptance import get_kind
+from lakelog.model.hazards import accept_hint
 from lakelog.model.hints import cli_hint, shorten_message
 from lakelog.model.results import WAITING, Run
 from lakelog.model.text import drop_subject, join_lines
@@ -42,9 +44,12 @@ class Alerts:
 
     def __init__(self, warn: Callable[[str], None]) -> None:
         self._warn = warn
-        # The name of the error by topic. The key None stands for a failure that belongs to no topic.
+        # The result of `_identify` by topic. The key None stands for a failure that belongs to no topic.
         self._failing: dict[str | None, str] | None = None
         self._retry_at = 0.0
+        # A continuous run passes a topic's last report again in each cycle.
+        self._last_runs: dict[str, str] = {}
+        self._unsent: list[tuple[str, str]] = []
 
     def recall(self, webhook: str | None, root: str, spark: SparkSession | None) -> None:
         """Find the topics whose last run failed, unless they are known. Call this before a run is recorded."""
@@ -57,13 +62,19 @@ class Alerts:
             logging.getLogger("lakelog").debug("cannot read the earlier runs of %s: %s", root, error)
             return
         self._failing = {
-            name: last.report["error"]["error"] for name, last in last_runs.items() if last.report["error"]
+            name: _identify(last.report["error"]) for name, last in last_runs.items() if last.report["error"]
         }
         self._failing |= {name: TOPIC_PAUSED for name, last in last_runs.items() if last.report.get("pause")}
 
     def send(self, webhook: str | None, root: str, reports: Sequence[Run], error: Mapping[str, Any] | None) -> None:
         """Post one message with the topics that changed. ``error`` is that of the whole run. Never raises."""
-        if webhook is None or time.monotonic() < self._retry_at:
+        if webhook is None:
+            return
+        for report in reports:
+            if self._last_runs.get(report.topic) != report.run:
+                self._last_runs[report.topic] = report.run
+                self._unsent += [(report.topic, text) for text in report.alerts]
+        if time.monotonic() < self._retry_at:
             return
         failing = self._failing or {}
         # A topic that waits has neither failed nor recovered. The topic that it waits for is announced.
@@ -73,23 +84,37 @@ class Alerts:
         for report in reports:
             if report.pause is not None:
                 errors[report.topic] = {"error": TOPIC_PAUSED, "message": report.pause.describe()}
-        names = {topic: None if found is None else found["error"] for topic, found in errors.items()}
+        names = {topic: None if found is None else _identify(found) for topic, found in errors.items()}
         changed = [topic for topic, name in names.items() if name != failing.get(topic) and name not in IGNORED_ERRORS]
-        if not changed:
+        if not changed and not self._unsent:
             return
         try:
-            _post(webhook, build_body(root, {topic: errors[topic] for topic in changed}))
+            _post(webhook, build_body(root, {topic: errors[topic] for topic in changed}, self._unsent))
         except Exception as failure:
             self._retry_at = time.monotonic() + RETRY_SECONDS
             self._warn(f"the alert was not sent: {_describe_failure(failure)}")
             return
+        self._unsent = []
         known = {**failing, **{topic: names[topic] for topic in changed}}
         self._failing = {topic: name for topic, name in known.items() if name is not None}
 
 
-def build_body(root: str, errors: Mapping[str | None, Mapping[str, Any] | None]) -> dict[str, Any]:
-    """Build a message from each topic's new error, or None for a recovery. Slack shows its ``text``."""
-    events = []
+def _identify(error: Mapping[str, Any]) -> str:
+    """Return what tells one failure from the next: its name, and for a stop also its hazards and file.
+
+    The ids of the hazards would not do, because that of a stream changes with each message that arrives.
+    """
+    if "accept" not in error:
+        return str(error["error"])
+    kinds = sorted({get_kind(text) for text in error["accept"]})
+    return " ".join([error["error"], *kinds, str(error.get("file", ""))])
+
+
+def build_body(
+    root: str, errors: Mapping[str | None, Mapping[str, Any] | None], alerts: Sequence[tuple[str, str]] = ()
+) -> dict[str, Any]:
+    """Build a message from each topic's new error, or None for a recovery, and alerts. Slack shows its ``text``."""
+    events: list[dict[str, Any]] = []
     lines = []
     for topic, error in errors.items():
         subject = topic or "The run"
@@ -102,8 +127,17 @@ def build_body(root: str, errors: Mapping[str | None, Mapping[str, Any] | None])
             events.append({"topic": topic, "event": "paused", "error": None, "message": message})
             lines.append(f"{subject} is {message}")
             continue
-        events.append({"topic": topic, "event": "failed", "error": error["error"], "message": message})
-        lines.append(f"{subject} failed with {error['error']}: {message}")
+        event = {"topic": topic, "event": "failed", "error": error["error"], "message": message}
+        line = f"{subject} failed with {error['error']}: {message}"
+        if "accept" in error:
+            event["accept"] = error["accept"]
+            if (hint := accept_hint(subject, error["accept"])) not in message:
+                line += f"… To accept only this load, run {hint}."
+        events.append(event)
+        lines.append(line)
+    for topic, message in alerts:
+        events.append({"topic": topic, "event": "attention", "error": None, "message": message})
+        lines.append(f"{topic} needs attention: {message}")
     if len(lines) > MAX_LINES:
         lines[MAX_LINES:] = [f"And {len(lines) - MAX_LINES} more. See {cli_hint('status')}."]
     host = socket.gethostname()

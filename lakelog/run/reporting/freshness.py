@@ -43,6 +43,7 @@ class Freshness(Result):
     Attributes:
         last_outcome: The outcome of the last run that has ended, or ``killed``. None if there was no run.
         last_error: The message of that run's error.
+        stopped_at: The ids of the hazards at which that run stopped, and which are not accepted yet.
         last_success_at: The end of the last successful run.
         last_success_age_ms: The time since.
         running: Whether a run holds the topic's lease.
@@ -63,6 +64,7 @@ class Freshness(Result):
     stale: bool = False
     unreadable: list[str] = field(default_factory=list)
     waiting_for: dict[str, str] = field(default_factory=dict)
+    stopped_at: list[str] = field(default_factory=list)
 
 
 def read_last_runs(
@@ -169,9 +171,11 @@ def _build_freshness(
     backlog = {entry["source"]: {**entry, "measured_at": report["ended_at"]} for entry in report.get("backlog", ())}
     for entry in measure_backlog(topic, [source.watch() for source in sources], unreadable):
         backlog[entry["source"]] = {**entry, "measured_at": as_datetime(now).isoformat()}
+    error = {} if is_killed else report.get("error") or {}
     return Freshness(
         last_outcome=KILLED if is_killed else report.get("outcome"),
-        last_error=None if is_killed else (report.get("error") or {}).get("message"),
+        last_error=error.get("message"),
+        stopped_at=[text for text in error.get("accept", ()) if text not in topic.accepted],
         last_success_at=None if succeeded_ms is None else as_datetime(succeeded_ms),
         last_success_age_ms=age_ms,
         running=is_running,

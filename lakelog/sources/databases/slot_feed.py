@@ -604,6 +604,13 @@ class TableOfSlot(DatabaseSource):
     def __str__(self) -> str:
         return str(self.load.reader.source)
 
+    def describe_expiry(self) -> str:
+        """Say what happens to the changes that wait in the slot."""
+        return (
+            "Decide soon: the slot keeps the server's log only for a while. After that, the table is compared in full,"
+            " and a history lacks the changes in between."
+        )
+
     def describe_settings(self) -> dict[str, Any]:
         """Return the table's settings and the slot's name."""
         return {**self.load.reader.source.describe_settings(), "slot": self.reader.database.section["slot"]}

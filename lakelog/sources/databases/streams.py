@@ -274,6 +274,11 @@ class TableOfStream(DatabaseSource):
     def __str__(self) -> str:
         return f"{self.reader.database.stream} {self.load.table}"
 
+    def describe_expiry(self) -> str:
+        """Say whether the stream expires its messages."""
+        assert self.reader.database.stream is not None
+        return self.reader.database.stream.EXPIRY
+
     def describe_settings(self) -> dict[str, Any]:
         """Return the settings of the stream and of the table."""
         assert self.reader.database.stream is not None

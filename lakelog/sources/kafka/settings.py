@@ -39,6 +39,7 @@ class KafkaSettings(Source):
     """
 
     KIND: ClassVar[str] = "kafka"
+    EXPIRY: ClassVar[str] = "Decide soon: Kafka removes the waiting messages when their retention ends."
     SETTINGS: ClassVar[Mapping[str, SettingType]] = {
         "bootstrap_servers": NonEmpty,
         "mirror": bool,

@@ -32,6 +32,9 @@ class TableSettings(Source):
     """
 
     KIND: ClassVar[str] = "table"
+    EXPIRY: ClassVar[str] = (
+        "Decide soon: a VACUUM of the source can remove the waiting versions, by default after 7 days."
+    )
     SETTINGS: ClassVar[Mapping[str, SettingType]] = {
         "starting_version": int,
         "reload_without_feed": bool,
