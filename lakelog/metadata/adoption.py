@@ -27,8 +27,6 @@ class Takeover:
         epoch: The log's epoch in which the sources last got their positions.
         sources: The ledger keys of the topic's first sources. Sources that are added later load like any other.
         unsampled: The keys of the sources that were empty, so that their columns are still unknown.
-        volatile: The columns that 0.8.0 took for nondeterministic in each transform, by the source's ledger key. They
-            stand in for `IgnoredColumns` if the source has no input left to examine.
         is_reloaded: A replacement has dropped the adopted rows, so the old job's position no longer applies.
     """
 
@@ -37,7 +35,6 @@ class Takeover:
     epoch: int | None = None
     sources: list[str] = field(default_factory=list)
     unsampled: list[str] = field(default_factory=list)
-    volatile: dict[str, list[str]] = field(default_factory=dict)
     is_reloaded: bool = False
 
     @classmethod
@@ -54,7 +51,7 @@ class Takeover:
 
     def restart(self) -> Takeover:
         """Return the state for a replacement, which reads its sources from their start, perhaps with other code."""
-        return replace(self, epoch=0, unsampled=[], volatile={}, is_reloaded=True)
+        return replace(self, epoch=0, unsampled=[], is_reloaded=True)
 
     def renumber(self, epoch: int) -> Takeover:
         """Return the state for the copy of a log in this epoch. The copy starts in epoch 0."""

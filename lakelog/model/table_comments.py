@@ -10,7 +10,7 @@ from lakelog.model.targets import CURRENT, Target
 
 # Ends each comment. One without it is the user's, and is never replaced.
 SIGNATURE = "Managed by lakelog."
-# Identifies a derived view that is temporary, or from release 0.5 or earlier.
+# Identifies a derived view that is temporary.
 DERIVED_MARKER = "Computed by lakelog from the log and the latest table"
 # A table's comment is written once, so it must hold whether or not the topic is published later.
 TABLE_ADVICE = "Query the topic's published table instead, or the view {topic} if it has none."
@@ -30,8 +30,6 @@ VIEWS = {
     "_fresh": "The live rows of the topic {topic}, including unmerged records.",
     "_history": "The successive values of each key of the topic {topic}, with the period in which each was valid.",
 }
-# The history view's comment in release 0.6.
-FORMER_HISTORY = "Every value of each key of the topic {topic}, with the period in which it was valid."
 TABLE_NAME = re.compile(r"(?P<topic>\w+)_(?P<kind>bronze|silver|quarantine|snapshot)(?:_[0-9a-f]{12})?")
 
 
@@ -50,7 +48,7 @@ def describe_table(table: TableRef) -> str | None:
 
 def is_user_comment(comment: str) -> bool:
     """Return whether someone else wrote a comment."""
-    return comment != DERIVED_MARKER and not comment.endswith(SIGNATURE)
+    return not comment.endswith(SIGNATURE)
 
 
 def is_derived_comment(view: str, comment: str) -> bool:
@@ -58,9 +56,7 @@ def is_derived_comment(view: str, comment: str) -> bool:
     topic, _, suffix = view.lower().rpartition("_")
     if suffix not in ("fresh", "history") or is_user_comment(comment):
         return False
-    return comment.startswith(
-        (DERIVED_MARKER, FORMER_HISTORY.format(topic=topic), VIEWS[f"_{suffix}"].format(topic=topic))
-    )
+    return comment.startswith(VIEWS[f"_{suffix}"].format(topic=topic))
 
 
 def describe_published(topic: str, target: Target = CURRENT) -> str:

@@ -25,13 +25,13 @@ from lakelog.model.topic_properties import OWNED_TABLE as OWNED_TABLE
 from lakelog.publishing import columns, copies
 from lakelog.publishing.copies import OtherLake
 from lakelog.publishing.state import Cursor, TableState, describe_commit, read_state
-from lakelog.publishing.target import TIME_SETTING, is_same, locate, resolve
+from lakelog.publishing.target import is_same, locate, resolve
 from lakelog.storage import table_properties, tables
 from lakelog.storage.deltars.table import Table
 from lakelog.storage.home import Relation
 from lakelog.storage.reader import read_properties_without_spark
 from lakelog.storage.statement import small_statement
-from lakelog.storage.table_properties import ORIGINAL, PREFIX
+from lakelog.storage.table_properties import ORIGINAL
 
 NOT_MANAGED = "TABLE_NOT_MANAGED"
 TABLE_CHANGED = "PUBLISHED_TABLE_CHANGED"
@@ -84,10 +84,7 @@ def read_publisher(log: TopicLog, table: TableRef) -> Publisher | None:
         return None
     if stored[log.target.owned] != (tables.read_table_id(log.spark, table) if log.spark else Table(table).id):
         return None
-    # Earlier releases recorded only the table.
-    return _parse_publisher(log, stored) or Publisher(
-        log.uuid, [stored.get(PREFIX + TIME_SETTING, log.config.text(TIME_SETTING))]
-    )
+    return _parse_publisher(log, stored)
 
 
 def _parse_publisher(log: TopicLog, stored: Mapping[str, str]) -> Publisher | None:

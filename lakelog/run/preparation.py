@@ -11,6 +11,7 @@ from os import PathLike
 from typing import TYPE_CHECKING, NamedTuple
 
 from lakelog.api.base_lake import BaseLake, system_clock
+from lakelog.api.binding.lake_table import LakeTable
 from lakelog.errors import InvalidRequest, LakelogError, NotFound, TopicNotFound
 from lakelog.model.arguments import is_int
 from lakelog.model.durations import parse_duration_ms
@@ -24,6 +25,7 @@ from lakelog.project.settings import Settings
 from lakelog.project.source_options import select_sources
 from lakelog.run.engines import Engines, open_native
 from lakelog.run.interrupt import Signals
+from lakelog.run.leases.lease import get_session
 from lakelog.run.reporting import report_files
 from lakelog.run.reporting.cycles import Cycle
 from lakelog.run.run import QUIET, RunRequest, Watcher
@@ -133,6 +135,7 @@ def prepare_run(
         engines = Engines.of(lake)
     engines = engines or _open_engines(settings, sources, caller, is_repeated=options.every is not None)
     engines.begin_run(options.parallel)
+    LakeTable(get_session(engines.cheapest), engines.cheapest.root).require_writable()
     plans: list[DatabasePlan] = []
     if settings.databases:
         settings, plans = _prepare_databases(settings, engines, options.topic, caller, warn)

@@ -7,12 +7,74 @@ what it must convert belongs in `maintenance.upgrade.rules`.
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterable, Sequence
+from collections.abc import Callable, Iterable, Iterator, Sequence
 
 from lakelog.api.binding.context import TopicContext
+from lakelog.ingest.messages.options import READ_LOGICAL_TYPES
 from lakelog.sources.configured import Source
+from lakelog.sources.files.name_order import ARRIVAL
+from lakelog.sources.files.settings import DirectorySettings
+from lakelog.sources.kafka.settings import KafkaSettings
+from lakelog.sources.table import guesses
+from lakelog.sources.table.settings import DELETE, TableSettings
 
-RULES: Sequence[Callable[[TopicContext, Source], Iterable[str]]] = ()
+
+def order_files_by_date(context: TopicContext, source: Source) -> Iterator[str]:
+    """Describe the order of files of changes, unless their source states one."""
+    if not isinstance(source, DirectorySettings) or source.sync or source.is_change_stream or source.stated_order:
+        return
+    keep = f'To let the last file to arrive win, set file_order = "{ARRIVAL}".'
+    if context.rule.strategy != "offset":
+        yield f"file_order of {source}: of two rows with the same version, that of the later file now wins. {keep}"
+    elif source.file_order is None:
+        yield f"file_order of {source}: arrival -> auto. A late file takes its place by the date in its name. {keep}"
+
+
+def wait_for_marker(_: TopicContext, source: Source) -> Iterator[str]:
+    """Describe how a dump in parts is known to be complete."""
+    if isinstance(source, DirectorySettings) and source.sync and source.done_file:
+        yield (
+            f"done_file of {source}: a dump in parts now always waits for {source.done_file}, and then stops. If the"
+            ' sender writes no such file, set done_file = "".'
+        )
+
+
+def forget_guess(context: TopicContext, source: Source) -> Iterator[str]:
+    """Describe what a removal of rows does, unless the user chose that."""
+    if not isinstance(source, TableSettings) or source.transform is not None:
+        return
+    is_guess = guesses.find_origin(source, context.properties) == guesses.GUESSED
+    if source.removed_rows is None or (is_guess and source.removed_rows == DELETE):
+        yield (
+            f"removed_rows of {source}: delete -> undecided. A removal of rows deletes their keys only if the table's"
+            " history shows an UPDATE or a MERGE. Otherwise the load stops, until you choose delete or ignore."
+        )
+
+
+def decode_logical_types(_: TopicContext, source: Source) -> Iterator[str]:
+    """Describe the columns whose schema names a type of Kafka Connect."""
+    if isinstance(source, KafkaSettings):
+        has_registry = any(name.startswith("schema.registry") for name in source.decode)
+        if has_registry and READ_LOGICAL_TYPES not in source.decode:
+            yield (
+                f"{READ_LOGICAL_TYPES} of {source}: new columns get the decimals and dates that their schema names. A"
+                " column that is stored as base64 or as a number stops the load, until you set the option."
+            )
+
+
+def reject_file_name(_: TopicContext, source: Source) -> Iterator[str]:
+    """Describe the function that gives a transform no file name."""
+    if source.transform is not None:
+        yield f'transform of {source}: if its result depends on input_file_name(), which gave "", the load now stops.'
+
+
+RULES: Sequence[Callable[[TopicContext, Source], Iterable[str]]] = (
+    order_files_by_date,
+    wait_for_marker,
+    forget_guess,
+    decode_logical_types,
+    reject_file_name,
+)
 
 
 def describe_changes(context: TopicContext, sources: Sequence[Source]) -> list[str]:

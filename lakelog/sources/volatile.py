@@ -21,7 +21,6 @@ from lakelog.ingest.columns import list_names
 from lakelog.ingest.inputs.tabular import TabularInput
 from lakelog.ingest.request import RecordSource
 from lakelog.ingest.transforms.volatile import SAMPLE_ROWS, find_volatile_columns, reads_clock
-from lakelog.metadata.adoption import Takeover
 from lakelog.metadata.ignored_columns import CLOCK_DEFAULT, VOLATILE, IgnoredColumns
 from lakelog.model.column_settings import select_columns
 from lakelog.model.config import KEPT_COLUMNS
@@ -92,7 +91,6 @@ def propose_columns(
         return ignored
     defaults = read_defaults(topic.log, select_columns(topic.log, KEPT_COLUMNS))
     proposals = {name: CLOCK_DEFAULT for name, default in defaults.items() if reads_clock(default)}
-    takeover = Takeover.parse(topic._context.properties)
     examined = []
     for source in filter(_computes_columns, sources):
         replay = (replays or {}).get(source.identity)
@@ -102,7 +100,7 @@ def propose_columns(
         found = _examine(source, inputs, topic.types, topic.rule.columns)
         examined.append(found is not None)
         if found is None and not ignored.is_proposed:
-            found = _guess_without_rows(source, topic.types, takeover.volatile if takeover else {})
+            found = _guess_without_rows(source, topic.types)
         proposals |= found or {}
     return ignored.add_proposals(proposals, is_complete=bool(examined) and all(examined))
 
@@ -114,7 +112,7 @@ def preview_columns(
     proposals: dict[str, str] = {}
     for source in filter(_computes_columns, sources):
         found = _examine(source, open_sample(spark, name, source, types), types, ordering)
-        proposals |= _guess_without_rows(source, types, {}) if found is None else found
+        proposals |= _guess_without_rows(source, types) if found is None else found
     return proposals
 
 
@@ -132,9 +130,9 @@ def _examine(
     return None
 
 
-def _guess_without_rows(source: Source, types: Types, recorded: Mapping[str, Sequence[str]]) -> dict[str, str]:
-    """Go by the functions that ``select`` calls, and by what an adoption in 0.8.0 has recorded of the transform."""
-    traced = set(map(str.lower, source.mapping.trace_volatile(recorded.get(source.identity, ()))))
+def _guess_without_rows(source: Source, types: Types) -> dict[str, str]:
+    """Go by the functions that ``select`` calls."""
+    traced = set(map(str.lower, source.mapping.trace_volatile(())))
     return {name: VOLATILE for name in list_names("value", types.value) if name.lower() in traced}
 
 

@@ -68,7 +68,7 @@ def define(
     if missing:
         spark.sql(f"ALTER VIEW {name} SET {format_properties(missing)}")
     if spark.catalog.getTable(name).description != comment:
-        _set_comment(spark, name, comment)
+        set_comment(spark, name, comment)
 
 
 def _create(spark: SparkSession, name: str, query: str, comment: str, properties: Mapping[str, str]) -> None:
@@ -76,7 +76,8 @@ def _create(spark: SparkSession, name: str, query: str, comment: str, properties
     spark.sql(f"CREATE OR REPLACE VIEW {name} {clauses} AS {query}")
 
 
-def _set_comment(spark: SparkSession, name: str, comment: str) -> None:
+def set_comment(spark: SparkSession, name: str, comment: str) -> None:
+    """Set the comment of the view with this quoted name."""
     from pyspark.errors import AnalysisException
 
     try:

@@ -9,7 +9,7 @@ from pyspark.sql import functions as F
 
 from lakelog import GateFailed, InvalidRequest, Lake
 from lakelog.job import entry
-from lakelog.model.topic_properties import IGNORED_COLUMNS, TAKEOVER
+from lakelog.model.topic_properties import IGNORED_COLUMNS
 from lakelog.storage import table_properties
 from tests.adoption.shop import Folder, Kafka, read_rows
 from tests.adoption.test_ordinary_jobs import Bronze
@@ -160,11 +160,9 @@ def test_only_the_clock_is_left_out_also_in_a_trial_without_a_stored_list(lake, 
     assert (result.columns, result.skip_reasons) == ({"button": 1, "qty": 1}, {"seen": CLOCK})
     assert read_advice(result) == []
 
-    # This is what 0.8.0 has stored for the function.
+    # Release 0.8.0 stored no list.
     topic = lake.topic("orders")
-    takeover = json.loads(topic._context.properties[TAKEOVER])
-    takeover["volatile"] = {takeover["sources"][0]: ["rev", "qty", "op", "seen", "button"]}
-    table_properties.change(spark, topic.bronze, {IGNORED_COLUMNS: None, TAKEOVER: json.dumps(takeover)})
+    table_properties.change(spark, topic.bronze, {IGNORED_COLUMNS: None})
     topic.refresh()
     result = trial.compare()
     assert (result.columns, result.skip_reasons) == ({"button": 1, "qty": 1}, {"seen": CLOCK})

@@ -6,7 +6,6 @@ import pytest
 
 from lakelog import InvalidConfig, Lake, NotReady
 from lakelog.checks import late_updates
-from lakelog.model.table_comments import FORMER_HISTORY, SIGNATURE, is_derived_comment
 
 
 def create_topic(lake, rows, **config):
@@ -120,7 +119,3 @@ def test_the_history_view_says_what_it_lacks(spark):
     comment = spark.catalog.getTable(view).description
     assert "Only a change of a starts a period" in comment and "removes" not in comment
     assert list_periods(spark.table(view)) == PERIODS
-
-
-def test_a_history_view_of_an_earlier_release_is_recognized():
-    assert is_derived_comment("t_history", f"{FORMER_HISTORY.format(topic='t')} {SIGNATURE}")

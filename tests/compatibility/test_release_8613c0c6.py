@@ -1,4 +1,4 @@
-"""The trials that releases 0.8.0 and 0.9.0 started can switch, if they do what the old job does.
+"""The trials that releases 0.8.0, 0.9.0 and 0.10.0 started can switch, if they do what the old job does.
 
 See write_release_8613c0c6.py for their history.
 """
@@ -17,7 +17,11 @@ from tests.tables import unpack_lake
 pytestmark = [pytest.mark.long, pytest.mark.filterwarnings("ignore::lakelog.LakelogWarning")]
 
 DATA = Path(__file__).parent.parent / "data"
-ARCHIVES = {"0.8.0": DATA / "release-8613c0c6.tar.gz", "0.9.0": DATA / "release-97cc68f5-trials.tar.gz"}
+ARCHIVES = {
+    "0.8.0": DATA / "release-8613c0c6.tar.gz",
+    "0.9.0": DATA / "release-97cc68f5-trials.tar.gz",
+    "0.10.0": DATA / "release-8d7f0c85.tar.gz",
+}
 # An hour after the archive's last run, and before any maintenance is due.
 UPGRADED_AT = NOW + 3_600_000
 MASKED = "***@example.com"

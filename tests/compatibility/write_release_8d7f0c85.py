@@ -4,7 +4,7 @@ The archive holds a project with three topics:
 
 - ``init`` set up ``orders``, with a history and soft deletes. A key was erased.
 - ``members`` is a hand-written section, with soft deletes and files that have dates but no ordering column.
-- ``init`` set up ``accounts`` from a Delta table without repeated keys, and so guessed ``removed_rows = "delete"``.
+- ``init`` set up ``accounts`` from a Delta table, with ``removed_rows = "delete"``.
 
 A file is waiting for each of the first two. The folder ``tables`` has a catalog schema with the two trials of
 write_release_8613c0c6.py, both in progress.

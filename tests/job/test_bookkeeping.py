@@ -10,7 +10,6 @@ import pytest
 from deltalake import DeltaTable
 
 from lakelog import Conflict, Lake
-from lakelog.api.binding.lake_table import NEW_LAKE_DEFAULTS
 from lakelog.maintenance import small_files
 from lakelog.run.leases import lease, runs_table
 from lakelog.run.run import build_unstarted
@@ -46,7 +45,6 @@ def check_expiry(lake, clock, count):
 
 def test_run_records_expire(stored, clock, monkeypatch):
     monkeypatch.setattr(runs_table, "COMPACTION_INTERVAL", 3)
-    DeltaTable(f"{stored.root}/_lakelog/runs").alter.set_table_properties(NEW_LAKE_DEFAULTS, raise_if_not_exists=False)
     check_expiry(stored, clock, 7)
 
 

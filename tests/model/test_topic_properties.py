@@ -113,10 +113,10 @@ def test_a_copy_looks_for_the_old_jobs_position_only_if_its_original_would():
 
 
 def test_a_replacement_never_looks_for_the_old_jobs_position():
-    takeover = Takeover(7, ["name"], epoch=0, sources=["table t"], unsampled=["table t"], volatile={"table t": ["at"]})
+    takeover = Takeover(7, ["name"], epoch=0, sources=["table t"], unsampled=["table t"])
     restarted = Takeover.parse(takeover.restart().to_property())
     assert restarted.has_positions(0) and restarted.has_positions(3) and restarted.renumber(3).has_positions(0)
-    assert (restarted.required, restarted.unsampled, restarted.volatile) == (["name"], [], {})
+    assert (restarted.required, restarted.unsampled) == (["name"], [])
 
 
 def test_a_declaration_needs_every_rule():

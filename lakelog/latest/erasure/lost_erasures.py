@@ -20,8 +20,7 @@ from lakelog.model.names import TableRef
 from lakelog.model.text import format_count
 from lakelog.model.topic_log import TopicLog
 from lakelog.model.topic_properties import INHERITED_ERASURES as INHERITED
-from lakelog.storage.reader import SparkReader
-from lakelog.storage.table_properties import ANCESTORS, COPIED, ORIGINAL
+from lakelog.storage.table_properties import ANCESTORS
 
 
 def require_listed(
@@ -34,10 +33,6 @@ def require_listed(
     if inherited := count_lost_inherited(log, properties, erasures):
         raise build_error(log, inherited)
     count = max(state.erasures for state in end.states().values())
-    # Earlier releases did not count, but their erasures raised this offset.
-    is_uncounted = not count and any(state.deletes_from > state.origin for state in end.states().values())
-    if is_uncounted and not erasures and not isinstance(open_log(log), SparkReader):
-        count = len(_read_intents(log, end))
     if not count:
         return
     erasures = erased.read_erasures(log.spark, log.root, log.uuid) if erasures is None else erasures
@@ -50,18 +45,11 @@ def count_with_keys(erasures: Iterable[Erasure]) -> int:
     return len({erasure.id for erasure in erasures if erasure.digest != erasure.id})
 
 
-def get_inherited_count(properties: Mapping[str, str]) -> int:
-    """Return how many erasures of a topic's ancestors the list must have."""
-    # Earlier releases did not count, but a replacement recorded its ancestors only if they had an erasure.
-    is_replacement = ANCESTORS in properties and COPIED not in properties and ORIGINAL not in properties
-    return int(properties.get(INHERITED, 1 if is_replacement else 0))
-
-
 def count_lost_inherited(
     log: TopicLog, properties: Mapping[str, str], erasures: Sequence[Erasure] | None = None
 ) -> int:
     """Count the ancestors' erasures that the list lacks. It is read unless its ``erasures`` are given."""
-    expected = get_inherited_count(properties)
+    expected = INHERITED.read(properties)
     if not expected:
         return 0
     if erasures is None:

@@ -6,6 +6,7 @@ repair all apply it. After an interruption, it is called again with the properti
 
 from __future__ import annotations
 
+import json
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field
 from functools import cached_property
@@ -13,7 +14,20 @@ from functools import cached_property
 from lakelog.model import soft_deletes
 from lakelog.model.config import LONG_MAX, MAINTENANCE_INTERVAL, MAX_LAG, QUARANTINE_RAW, SETTINGS, TopicConfig
 from lakelog.model.input_settings import HAZARD_POLICY
-from lakelog.model.topic_properties import PREFIX
+from lakelog.model.topic_properties import (
+    ANCESTORS,
+    COPIED,
+    IDENTITY,
+    IGNORED_COLUMNS,
+    INHERITED_ERASURES,
+    ORIGINAL,
+    OWNED_TABLE,
+    PREFIX,
+    PUBLISHER,
+    TAKEOVER,
+)
+from lakelog.publishing.ownership import Publisher
+from lakelog.publishing.target import TIME_SETTING
 
 DAY_MS = 86_400_000
 RUN_RETENTION = "run.retention.ms"
@@ -123,6 +137,33 @@ def start_maintenance(topic: OldTopic) -> Iterator[Change]:
         )
 
 
+def record_publisher(topic: OldTopic) -> Iterator[Change]:
+    """Describe the publishes to a table of which only the id was recorded."""
+    if OWNED_TABLE in topic.properties and PUBLISHER not in topic.properties:
+        publisher = Publisher(topic.properties[IDENTITY], [topic.config.text(TIME_SETTING)])
+        yield Change(properties={PUBLISHER: json.dumps(publisher._asdict())})
+
+
+def count_inherited_erasures(topic: OldTopic) -> Iterator[Change]:
+    """Store the count that a replacement left out. It recorded its ancestors only if they had an erasure."""
+    stored = topic.properties
+    is_replacement = ANCESTORS in stored and COPIED not in stored and ORIGINAL not in stored
+    if is_replacement and INHERITED_ERASURES not in stored:
+        yield Change(properties={INHERITED_ERASURES: "1"})
+
+
+def name_volatile_columns(topic: OldTopic) -> Iterator[Change]:
+    """Name the columns that a trial of release 0.8.0 left out of its comparisons, partly by mistake."""
+    columns: set[str] = set()
+    for names in TAKEOVER.read(topic.properties).get("volatile", {}).values():
+        columns.update(names)
+    if columns and IGNORED_COLUMNS not in topic.properties:
+        yield Change(
+            f"compare: {', '.join(sorted(columns))} are left out only if the source's input shows that they come from"
+            " the clock. If it has no input left, name such columns with --ignore-columns."
+        )
+
+
 def _has_value(topic: OldTopic, setting: str) -> bool:
     """Return whether a setting was chosen. Earlier releases took a blank value for none."""
     return topic.config.is_set(setting) and topic.properties.get(PREFIX + setting) != ""
@@ -134,6 +175,9 @@ RULES: Sequence[Callable[[OldTopic], Iterable[Change]]] = (
     mask_quarantined_input,
     limit_compaction_lag,
     start_maintenance,
+    record_publisher,
+    count_inherited_erasures,
+    name_volatile_columns,
 )
 
 

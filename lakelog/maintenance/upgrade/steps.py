@@ -11,7 +11,11 @@ import uuid
 from collections.abc import Sequence
 
 from lakelog.latest import derived_views, upsert, views
+from lakelog.latest.erasure import erased, lost_erasures
+from lakelog.latest.erasure.erased_inputs import save_reconstructed_limits
+from lakelog.latest.erasure.erased_keys import list_lineage
 from lakelog.log import bronze, state
+from lakelog.maintenance.upgrade import old_views
 from lakelog.maintenance.upgrade.rules import Change, combine_properties
 from lakelog.metadata.progress import Progress, read_progress
 from lakelog.metadata.tail import read_log_end
@@ -34,6 +38,10 @@ def upgrade(log: TopicLog, changes: Sequence[Change], *, now: int) -> list[str]:
     done = []
     if write_state_rows(log, now=now):
         done.append(f"{log.table}: a state row for each partition")
+    if _count_erasures(log, now=now):
+        done.append(f"{log.table}: the number of its erasures")
+    lineage = list_lineage(log, table_properties.read(log.spark, log.table) or {})
+    save_reconstructed_limits(log, read_log_end(log), lineage)
     if _read_format(log, log.table) < FORMAT_VERSION:
         convert_properties(log, changes)
         done.append(f"{log.table}: format {FORMAT_VERSION}")
@@ -44,6 +52,7 @@ def upgrade(log: TopicLog, changes: Sequence[Change], *, now: int) -> list[str]:
         table_properties.change(log.spark, log.silver, {FORMAT: str(FORMAT_VERSION)})
         done.append(f"{log.silver}: format {FORMAT_VERSION}")
     done += _add_comments(log)
+    old_views.mark_views(log)
     views.create(log)
     derived_views.create(log)
     return done
@@ -90,6 +99,23 @@ def write_state_rows(log: TopicLog, *, now: int) -> bool:
             return False
         identity = uuid.uuid4().hex
         states = {index: previous.next(identity) for index, previous in old.items()}
+        if state.change_state(log, end, states, "upgrade", now=now):
+            return True
+
+
+def _count_erasures(log: TopicLog, *, now: int) -> bool:
+    """Store the number of erasures, by which a list that has lost some is noticed. Return whether it was missing."""
+    attempts = Attempts(log.name, "could not upgrade the log", "Try again later.")
+    while attempts.start_next():
+        end = read_log_end(log, pin=True)
+        if any(previous.erasures for previous in end.states().values()):
+            return False
+        listed = {erasure.id for erasure in erased.read_erasures(log.spark, log.root, log.uuid)}
+        count = len(listed) + len(lost_erasures.find_lost(log, end))
+        if not count:
+            return False
+        identity = uuid.uuid4().hex
+        states = {index: previous.next(identity, erasures=count) for index, previous in end.states().items()}
         if state.change_state(log, end, states, "upgrade", now=now):
             return True
 

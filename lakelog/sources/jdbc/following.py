@@ -18,7 +18,6 @@ from lakelog.ingest.inputs.tabular import flatten_type, flatten_types
 from lakelog.maintenance import configure
 from lakelog.model.records import format_ddl
 from lakelog.model.spark_functions import F
-from lakelog.model.topic_defaults import REPLICATE_OVER_JDBC
 from lakelog.model.widening import advise_on_views, build_struct, find_common_type, plan_type_changes
 from lakelog.sources.jdbc import rebuild
 from lakelog.sources.jdbc.reading import JdbcColumn, JdbcTableReader
@@ -122,13 +121,6 @@ def _follow_comments(topic: Topic, reader: JdbcTableReader) -> None:
     if comments:
         configure.add_comments(topic.log, comments)
         topic._context.refresh()
-
-
-def lift_limits(topic: Topic) -> None:
-    """Give a replica that an earlier release created the `REPLICATE_OVER_JDBC` settings that nobody has set."""
-    unset = {item.name for item in topic.config.effective() if item.origin == "default"}
-    if settings := {name: text for name, text in REPLICATE_OVER_JDBC.items() if name in unset}:
-        topic.configure(settings)
 
 
 def plan_changes(

@@ -94,8 +94,6 @@ def load_table(
     Cost: One query that counts the rows, and their read. Except in a first load, also two scans of the latest table.
     """
     reader = reader or JdbcTableReader(topic.spark, source)
-    if source.replica is not None:
-        following.lift_limits(topic)
     notices: dict[str, int] = {}
     misfits: list[str] = []
     exhausted = Conflict(

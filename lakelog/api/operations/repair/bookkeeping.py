@@ -72,7 +72,7 @@ def relist_erasures(context: TopicContext, plan: RepairPlan) -> None:
         lost_erasures.relist(log, scan_log_end(log), unlisted.own)
         plan.done.append(f"listed {format_count(len(unlisted.own), 'erasure')} again")
     if unlisted.inherited:
-        remaining = lost_erasures.get_inherited_count(context.properties) - unlisted.inherited
+        remaining = (INHERITED_ERASURES.read(context.properties) or 0) - unlisted.inherited
         table_properties.change(log.spark, log.table, {INHERITED_ERASURES: str(remaining)})
         context.refresh()
         plan.done.append(f"gave up {format_count(unlisted.inherited, 'erasure')} from before a copy or replacement")

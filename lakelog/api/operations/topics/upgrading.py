@@ -6,16 +6,17 @@ still lists the rules of every topic, before any of them has had an effect.
 
 from __future__ import annotations
 
+import contextlib
 from collections.abc import Callable
 from typing import TYPE_CHECKING
 
 from lakelog.api.binding.context import TopicContext
 from lakelog.errors import Damaged, NotFound
-from lakelog.maintenance.upgrade import rules, steps
+from lakelog.maintenance.upgrade import ledger_rules, rules, steps
 from lakelog.maintenance.upgrade.rules import Change, OldTopic, list_texts
 from lakelog.model.hints import lake_repair_hint
 from lakelog.model.results import Upgraded
-from lakelog.model.warning import warn
+from lakelog.model.warning import log_warning
 from lakelog.storage import table_properties
 from lakelog.storage.table_properties import FORMAT, FORMAT_VERSION, get_format
 
@@ -68,7 +69,11 @@ def is_old(context: TopicContext) -> bool:
 
 def list_changes(context: TopicContext) -> list[Change]:
     """List what an upgrade changes for one topic, apart from the rules of its sources."""
-    return rules.list_changes(OldTopic(context.name, context.properties, context.lake_defaults(), now=context.clock()))
+    changes = rules.list_changes(OldTopic(context.name, context.properties, context.lake_defaults(), context.clock()))
+    # A repair converts a log before it has made the rows readable.
+    with contextlib.suppress(Damaged):
+        changes += ledger_rules.list_changes(context.log)
+    return changes
 
 
 def upgrade_imported(context: TopicContext) -> None:
@@ -76,6 +81,6 @@ def upgrade_imported(context: TopicContext) -> None:
     if is_old(context):
         changes = list_changes(context)
         for text in list_texts(changes):
-            warn(text, subject=context.name)
+            log_warning("%s: %s", context.name, text)
         steps.upgrade(context.log, changes, now=context.clock())
         context.refresh()
