@@ -30,7 +30,6 @@ from lakelog.setup.sample_outcome import describe_outcome
 from lakelog.setup.transformed_sample import transform_sample
 from lakelog.setup.value_formats import select_formats, settle_formats
 from lakelog.sources.configured import parse_source
-from lakelog.sources.files.dumps import ADVICE
 from lakelog.sources.sample import Additions, Chosen, Proposal, Sample, Sampler
 from lakelog.storage import frames
 
@@ -446,7 +445,10 @@ def _settle_choices(
         proposals["sync"] = True
     elif reason:
         # A command that has made every other choice is not stopped.
-        dialog.warn(f"{reason} {ADVICE} To delete them, {replace_hint()} and {spell_option('sync')}.")
+        dialog.warn(
+            f"{reason} If each file holds the whole table, rows that leave it stay live. To delete them,"
+            f" {replace_hint()} and {spell_option('sync')}."
+        )
     options = spell_options(**proposals, **formats)
     if options and not is_accepted:
         refusals: dict[str, Any] = {"order_by": NONE, "delete_when": NONE, "sync": False}
