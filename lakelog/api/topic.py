@@ -30,7 +30,7 @@ from lakelog.api.operations import (
     state_transfer,
     storage_use,
 )
-from lakelog.api.operations.appending import append, bulk_load, sync
+from lakelog.api.operations.appending import append, bulk_load, named_files, sync
 from lakelog.api.operations.compaction import cleaning, explain, truncation
 from lakelog.api.operations.recovery import integrity, republishing, restore, reverted_inputs
 from lakelog.api.operations.repair.plan import RepairPlan
@@ -416,7 +416,8 @@ class Topic(Discoverable):
                 default is by path, with a warning if that changes their order.
             expected_offset: Partition to its required log end offset (KIP-27); -1 is unconditional. Records may also
                 carry their own. Any mismatch rejects the whole batch.
-            token: A name for the batch. It is written at most once, and a repeat returns the original result.
+            token: A name for the batch. It is written at most once, and a repeat returns the original result. Files
+                need none: if they and the options equal those of the last load, the append is such a repeat.
             epoch: The log epoch that the writer expects.
             problems: The number of invalid records that an error lists.
             decode: Decode files or a Spark DataFrame of messages: ``"debezium"``, ``"json"``, or a mapping with the
@@ -439,6 +440,7 @@ class Topic(Discoverable):
             InvalidConfig: A mapping or decoder option is malformed.
             ExpectedOffsetMismatch: An expected offset does not match. The error names the first such record, the
                 offset it would get, and where the log already has the same records.
+            Refused: Without a token, the files were appended before other loads, and have not been written since.
             GateFailed: Quality rules rejected the batch or could not be evaluated (GATE_BROKEN).
             Damaged: Another program changed the log, or its history is unreadable. Only after this error or
                 OUTCOME_UNKNOWN may the batch have been written; a token or expected offsets make a retry safe.
@@ -462,6 +464,8 @@ class Topic(Discoverable):
                     self._require_session(f"append with {name}=")
             return self._native.writer.append(source, AppendOptions(expected_offset, token, epoch, problems))
         mapping = RowMapping.of(**mapping_options)
+        if token is None and expected_offset is None:
+            token = named_files.derive_token(self._context, source, file_options | mapping_options)
         return append.append_records(
             self._context,
             source,

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import os
 import re
+import uuid
 from collections.abc import Sequence
 from dataclasses import replace
 from pathlib import Path
@@ -59,8 +60,8 @@ def append(
 ) -> None:
     """Append files or new source data to a topic's log.
 
-    Files are written as one batch, or in chunks with --bulk. Without FILE, append what is new in the --from sources
-    or in the topic's sources in lakelog.toml.
+    Files are written as one batch, or in chunks with --bulk. Repeating the last append of files writes nothing.
+    Without FILE, append what is new in the --from sources or in the topic's sources in lakelog.toml.
     """
     if not TOPIC_NAME.match(topic) and os.path.isfile(topic):
         raise InvalidRequest(
@@ -101,6 +102,9 @@ def append(
                     problems=listed,
                 )
                 return call.print_result(loaded, output.print_loaded)
+            if token is None and files == ["-"]:
+                # Piped records are no file, so a repeat appends them again.
+                token = f"stdin-{uuid.uuid4().hex}"
             result = target.append(
                 paths, format=form, **inputs, expected_offset=expected, token=token, epoch=epoch, problems=listed
             )

@@ -99,7 +99,7 @@ class Token:
 
     def remembered(self, log: TopicLog, now: int) -> dict[str, Any] | None:
         """Return the original result (``batch``, ``records``, ``offsets``), or None if unknown or expired."""
-        for row in _read_token_rows(log, self.hash):
+        for row in read_rows_at(log, self.hash):
             if row.digest == self.digest and row.appended_ms > compute_expiry_cutoff(log, now):
                 return {"batch": row.batch, "records": row.records, "offsets": row.offsets}
         return None
@@ -132,7 +132,7 @@ def encode_result(offsets: Mapping[int, tuple[int, int]], records: int) -> dict[
 
 def find_token_row(log: TopicLog, token: Token) -> StoredRow | None:
     """Return a token's newest row, even if expired, or None."""
-    rows = [row for row in _read_token_rows(log, token.hash) if row.digest == token.digest]
+    rows = [row for row in read_rows_at(log, token.hash) if row.digest == token.digest]
     return max(rows, key=lambda row: row.appended_ms, default=None)
 
 
@@ -256,12 +256,12 @@ def read_chunk_tokens(log: TopicLog, identity: str) -> list[StoredRow]:
     """Read a bulk load's chunk tokens in record order, including expired ones."""
     load = _compute_digest(identity)
     return sorted(
-        (row for row in _read_token_rows(log, _digest_to_offset(load)) if row.bulk_load == load),
+        (row for row in read_rows_at(log, _digest_to_offset(load)) if row.bulk_load == load),
         key=lambda row: int(row.content["first"]),
     )
 
 
-def _read_token_rows(log: TopicLog, token_hash: int) -> list[StoredRow]:
+def read_rows_at(log: TopicLog, token_hash: int) -> list[StoredRow]:
     """Read the token rows with the given hash."""
     return read_token_rows(log, f"segment = {token_hash % TOKEN_SEGMENTS} AND `offset` = {token_hash}")
 

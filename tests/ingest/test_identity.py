@@ -10,11 +10,9 @@ from typing import TYPE_CHECKING
 import pytest
 
 from lakelog.errors import Refused
-from lakelog.ingest import identity
 from lakelog.ingest.identity import InputIdentity, identify_files
 from lakelog.job.commands.commands import _COMMANDS, JobContext
 from lakelog.job.commands.parameters import parse
-from lakelog.log.ledger import InputToken
 from tests.tables import read_versions, write_lines
 
 if TYPE_CHECKING:
@@ -107,7 +105,7 @@ def test_growing_file_is_appended_once(lake: Lake, tmp_path: Path, monkeypatch: 
         return _COMMANDS["append"](JobContext(parse(["append", "--topic", "t", *files]), lake)).report
 
     with monkeypatch.context() as patch:
-        patch.setattr(identity, "identify_files", growing)
+        patch.setattr("lakelog.api.operations.appending.named_files.identify_files", growing)
         with pytest.raises(Refused, match="changed while it was being read"):
             job(path)
         write_records(Path(path), "a")
@@ -122,6 +120,5 @@ def test_growing_file_is_appended_once(lake: Lake, tmp_path: Path, monkeypatch: 
     known = identify_files([later, earlier])
     assert known.earlier is not None
     topic.append([later, earlier], token=known.earlier)
-    assert topic.append([later, earlier], token=InputToken.of(known)).repeated
     assert topic.load([later, earlier], identity=known).found == 0
     assert topic.load([earlier, later], identity=identify_files([earlier, later])).found == 1

@@ -27,7 +27,6 @@ from lakelog.job.commands.flags import (
     RunFlags,
     VerifyFlags,
 )
-from lakelog.log.ledger import InputToken
 from lakelog.model.checks import build_report, list_failed
 from lakelog.model.text import hints_for_topic
 from lakelog.model.warning import warn
@@ -165,7 +164,7 @@ def _resolve_sources(args: Namespace, settings: Settings) -> list[Source]:
 
 
 def _append(work: JobContext) -> Outcome:
-    from lakelog.ingest.identity import expand_glob, identify_files
+    from lakelog.ingest.identity import expand_glob
     from lakelog.project.differences import require_applied
     from lakelog.sources.append import append_unless_paused
 
@@ -178,8 +177,7 @@ def _append(work: JobContext) -> Outcome:
             json.dumps({"sources": [result.to_dict() for result in append_unless_paused(topic, work.sources)]})
         )
     files = [path for named in args.files for path in expand_glob(named)]
-    token = args.token or InputToken.of(identify_files(files).in_order(args.file_order))
-    return Outcome(topic.append(files, **parse_inputs(vars(args)), token=token).to_json())
+    return Outcome(topic.append(files, **parse_inputs(vars(args)), token=args.token).to_json())
 
 
 def _apply(work: JobContext) -> Outcome:
