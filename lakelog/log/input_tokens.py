@@ -10,7 +10,7 @@ from lakelog.errors import NOTHING_WRITTEN, Refused
 from lakelog.ingest.identity import InputIdentity
 from lakelog.log.loads import Appends
 from lakelog.log.tokens import Token, compute_expiry_cutoff, read_rows_at
-from lakelog.model.hints import choose_hint
+from lakelog.model.text import choose_hint
 from lakelog.model.topic_log import TopicLog
 
 
