@@ -49,6 +49,7 @@ nav:
   - Operate:
       - guides/scheduling.md
       - guides/monitoring.md
+      - guides/stops.md
       - guides/recovery.md
       - guides/snapshots.md
       - guides/compaction.md

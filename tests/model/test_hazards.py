@@ -23,7 +23,7 @@ from lakelog.model.input_settings import ALLOWABLE_HAZARDS
 from lakelog.model.text import command_line_hints
 from tests.printed import find_commands, split_command
 
-REFERENCE = Path(__file__).parents[2] / "docs" / "guides" / "data-quality.md"
+REFERENCE = Path(__file__).parents[2] / "docs" / "guides" / "stops.md"
 
 
 def report(kinds, accepted=(), **settings):
