@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import functools
 import shlex
 from collections.abc import Sequence
 from dataclasses import replace
@@ -147,12 +148,18 @@ def configure(
     unset: Unset = None,
     value: Annotated[str | None, typer.Option(help="The value's new type: fields added, or types widened.")] = None,
 ) -> None:
-    """Change settings of a topic, or widen its value type."""
+    """Change settings of a topic, or widen its value type.
+
+    If lakelog.toml declares the topic, its section is edited too. A read-only file stops the change.
+    """
+    from lakelog.setup.section_edits import configure_topic
+
     changes = _parse_changes(assignments, setting, unset)
     if not changes and value is None:
         raise InvalidRequest("Nothing to configure: give NAME=VALUE, --unset NAME or --value TYPE.")
-    parse({name: text for name, text in changes.items() if text is not None})
-    changed = call.lake([topic], writing=True).topic(topic).configure(changes, value=value)
+    changed = configure_topic(
+        call.settings(), topic, changes, value, lambda: call.lake([topic], writing=True).topic(topic)
+    )
     shown = changed.config if call.json else [entry for entry in changed.config if entry["name"] in changes]
     call.print_result(replace(changed, config=shown), output.print_topic_description)
 
@@ -173,7 +180,7 @@ def copy(
     partitions: Annotated[int | None, typer.Option(help="The new number of log partitions.")] = None,
     setting: Settings = None,
     take_published: Annotated[
-        bool, typer.Option("--take-published", help="Take over the old topic's published table.")
+        bool, typer.Option("--take-published", help="Take over the old topic's published table and its section.")
     ] = False,
 ) -> None:
     """Copy a topic to change its name, columns, types or partitions.
@@ -181,21 +188,27 @@ def copy(
     The copy keeps record versions, deletes, settings and source positions. If the command is interrupted, repeat it.
     """
     from lakelog.api.operations.topics.lifecycle import omit_setting_warnings
+    from lakelog.setup.section_edits import hand_over_section
 
     check_topic_name(new)
     settings = parse(parse_settings(setting))
     lake = call.lake([topic], writing=True)
+    make_copy = functools.partial(
+        lake.copy_topic,
+        topic,
+        new,
+        select=select or None,
+        key=key,
+        value=value,
+        partitions=partitions,
+        settings=settings,
+        take_published=take_published,
+    )
     with omit_setting_warnings():
-        copied = lake.copy_topic(
-            topic,
-            new,
-            select=select or None,
-            key=key,
-            value=value,
-            partitions=partitions,
-            config=settings,
-            take_published=take_published,
-        )
+        if take_published:
+            copied = hand_over_section(call.settings(), lake.topic(topic), new, make_copy)
+        else:
+            copied = make_copy()
     call.print_result(copied.describe(), lambda result: output.print_topic_created(result, f"copied {topic} to"))
 
 

@@ -12,7 +12,7 @@ from typing import Any
 
 from lakelog.errors import NotReady
 from lakelog.model.toml_text import format_key, format_value
-from lakelog.project.editing import put_section
+from lakelog.project.editing import put_section, rename_section
 from lakelog.project.settings import CONFIG_FILE, Settings, find_config_file, get_root_override, load
 
 
@@ -26,7 +26,7 @@ class ConfigDraft:
         settings: The settings that the file will have.
     """
 
-    def __init__(self, *, root: str | None, config: str | None) -> None:
+    def __init__(self, *, root: str | None, config: str | None, adds_root: bool = True) -> None:
         named = config or os.environ.get("LAKELOG_CONFIG")
         self.file = Path(named).absolute() if named else find_config_file(Path.cwd()) or Path.cwd() / CONFIG_FILE
         self._root = root
@@ -34,7 +34,7 @@ class ConfigDraft:
         self._text = self.file.read_text(encoding="utf-8-sig") if self.file.exists() else ""
         self.content = tomllib.loads(self._text)
         self.addition = ""
-        if "root" not in self.content:
+        if adds_root and "root" not in self.content:
             line = f"root = {format_value(get_root_override(root) or self._before.root or './lake')}\n"
             self._text = "\n".join(filter(None, (line, self._text)))
         self.settings = load(root=root, config=str(self.file), text=self._text)
@@ -62,6 +62,11 @@ class ConfigDraft:
             lines.append(f"{setting} = {format_value(value)}")
         self.addition = "\n".join(lines) + "\n"
         self._text = put_section(self._text, kind, name, section, self.addition)
+        self.settings = load(root=self._root, config=str(self.file), text=self._text)
+
+    def rename(self, kind: str, name: str, new: str) -> None:
+        """Give a section another name. The file is written only after a `put`."""
+        self._text = rename_section(self._text, kind, name, new)
         self.settings = load(root=self._root, config=str(self.file), text=self._text)
 
     def write(self) -> None:

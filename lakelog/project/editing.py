@@ -2,13 +2,15 @@
 
 from __future__ import annotations
 
+import re
+import tomllib
 from collections.abc import Mapping
 from typing import Any
 
 import tomlkit
 from tomlkit.items import AoT, Array, Comment, Item, Table, Whitespace
 
-from lakelog.model.toml_text import format_value
+from lakelog.model.toml_text import format_key, format_value
 
 
 def put_section(text: str, kind: str, name: str, section: Mapping[str, Any], written: str) -> str:
@@ -25,6 +27,21 @@ def put_section(text: str, kind: str, name: str, section: Mapping[str, Any], wri
         del tables[name]
         text = document.as_string()
     return f"{text.rstrip()}\n\n{written}"
+
+
+def rename_section(text: str, kind: str, name: str, new: str) -> str:
+    """Rename ``[kind.name]`` and its subtables. A table without a header of its own moves to the end."""
+    expected = tomllib.loads(text)
+    section = expected[kind].pop(name)
+    expected[kind][new] = section
+    header = rf"""(?m)^([ \t]*\[\[?\s*{kind}\s*\.\s*)(["']?){re.escape(name)}\2(?=\s*[].])"""
+    renamed = re.sub(header, lambda match: match[1] + format_key(new), text)
+    if tomllib.loads(renamed) == expected:
+        return renamed
+    document: Any = tomlkit.parse(text)
+    del document[kind][name]
+    lines = [f"{format_key(key)} = {format_value(value)}\n" for key, value in section.items()]
+    return f"{document.as_string().rstrip()}\n\n[{kind}.{format_key(new)}]\n{''.join(lines)}"
 
 
 def _has_header(item: object) -> bool:

@@ -124,7 +124,7 @@ def test_plan_says_what_a_run_would_do(spark, cli, tmp_path, monkeypatch):
         return result.code, json.loads(result.out)["topics"][0]
 
     def list_files():
-        return sorted(map(str, Path("lake").rglob("*.json")))
+        return sorted(str(path) for path in Path("lake").rglob("*.json") if "runs" not in path.parts)
 
     code, planned = plan()
     assert (code, planned["action"], planned["errors"], list_files()) == (0, "create", [], [])

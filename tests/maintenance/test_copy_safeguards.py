@@ -7,7 +7,7 @@ import shutil
 
 import pytest
 
-from lakelog import GateFailed, Lake, Refused
+from lakelog import GateFailed, InvalidConfig, Lake, Refused
 from tests.maintenance.test_copy import write
 from tests.publishing.tables import create_published, put, read_published
 
@@ -58,6 +58,6 @@ def test_only_audited_rows_take_over_the_table_and_apply_keeps_it(lake, tmp_path
     assert read_published(clients)[0] == (1, "good")
 
     (tmp_path / "lakelog.toml").write_text('[topics.clients.settings]\n"publish.table" = true\n')
-    (change,) = lake.apply(tmp_path / "lakelog.toml").topics
-    assert (change.action, "keeps publishing to" in change.warnings[0]) == ("none", True)
+    with pytest.raises(InvalidConfig, match=f'Declare "publish.table" = "{lake.root}/customers/published"'):
+        lake.apply(tmp_path / "lakelog.toml")
     assert lake.topic("clients").publish().table == f"{lake.root}/customers/published"

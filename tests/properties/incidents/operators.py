@@ -1,7 +1,6 @@
 """The two ways to handle an incident: in a terminal and in a notebook. Both return results as JSON values."""
 
 import json
-import re
 import warnings
 from pathlib import Path
 
@@ -10,6 +9,7 @@ from deltalake import DeltaTable, QueryBuilder, write_deltalake
 
 from lakelog import Lake, LakelogWarning
 from lakelog.model.hints import spell_cli
+from lakelog.model.targets import TABLE_SETTINGS
 from tests.printed import split_command
 from tests.properties.incidents import options
 from tests.properties.incidents.model import find_last_values, find_winners
@@ -142,8 +142,6 @@ class Terminal:
         if options.QUALITY in self.options:
             self._write_suite(name)
         self.follow(f"lakelog topic copy {self.name} {name} --take-published")
-        project = Path("lakelog.toml")
-        project.write_text(re.sub(rf"\[topics\.{self.name}\b", f"[topics.{name}", project.read_text()))
         self.follow(f"lakelog topic delete {self.name}")
         self.name = name
 
@@ -211,8 +209,10 @@ class Notebook:
         return " ".join(str(warning.message) for warning in caught)
 
     def rename(self, name):
-        self.lake.copy_topic(self.name, name, take_published=True)
-        self.config["topics"][name] = self.config["topics"].pop(self.name)
+        copy = self.lake.copy_topic(self.name, name, take_published=True)
+        section = self.config["topics"][name] = self.config["topics"].pop(self.name)
+        for setting in section["settings"].keys() & TABLE_SETTINGS:
+            section["settings"][setting] = copy.config.text(setting)
         self.lake.delete_topic(self.name)
         self.name = name
 

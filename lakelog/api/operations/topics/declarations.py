@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Mapping, Sequence
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 from typing import TYPE_CHECKING
 
 from lakelog.api.binding.context import TopicContext
@@ -23,7 +23,10 @@ from lakelog.model.hints import backfill_hint
 from lakelog.model.names import TableRef, check_topic_name
 from lakelog.model.ordering import OrderingRule
 from lakelog.model.records import Types, format_ddl, list_flat_columns
+from lakelog.model.targets import TARGETS, follows_name
+from lakelog.model.toml_text import format_key, format_value
 from lakelog.model.topic_log import TopicLog
+from lakelog.model.topic_properties import COPIED
 from lakelog.model.type_text import list_leaves, list_narrowed
 from lakelog.model.warning import log_warning
 from lakelog.model.widening import add_fields, advise_on_views, order_fields, plan_type_changes
@@ -174,6 +177,8 @@ def _plan_update(lake: BaseLake, name: str, declared: TopicDeclaration, defaults
         error = f"{'; '.join(obstacles)}. Run {backfill_hint(name)}, or declare what the topic has."
         return _Plan(TopicChange(name, BACKFILL, changes, kept, notes, backfill=obstacles, errors=[error]), declared)
 
+    if COPIED in context.properties:
+        _require_taken_tables(log, after)
     comments = frames.parse_comments(lake.spark, key=declared.key, value=declared.value)
     for column, comment in comments.items():
         if comment != log.comments.get(column):
@@ -202,6 +207,21 @@ def _compare_fixed(
         if config.SETTINGS[setting].fixed:
             pairs[setting] = (log.config.text(setting), text)
     return {item: {"from": actual, "to": wanted} for item, (actual, wanted) in pairs.items() if actual != wanted}
+
+
+def _require_taken_tables(log: TopicLog, settings: config.TopicConfig) -> None:
+    """Refuse to abandon a table that a copy took over, only because its declaration follows the copy's name."""
+    for kind in TARGETS:
+        stored = log.config.text(kind.setting)
+        table = target.locate(log.aim_at(kind))
+        if table is None or follows_name(stored) or not follows_name(settings.text(kind.setting)):
+            continue
+        wanted = target.locate(replace(log, config=settings).aim_at(kind))
+        if not target.is_same(table, wanted):
+            raise InvalidConfig(
+                f"it would publish to {wanted}, and no longer to {table}, which it took over as a copy.",
+                fix=f"Declare {format_key(kind.setting)} = {format_value(stored)}, or spell out the new table.",
+            )
 
 
 def _check_order(log: TopicLog, rule: OrderingRule) -> list[str]:
