@@ -78,7 +78,7 @@ def find_markers(
     for name, type_name in types.items():
         if type_name.startswith(("struct", "array", "map")):
             continue
-        column = ".".join(_quote(part) for part in (parent, name) if part)
+        column = ".".join(quote_column(part) for part in (parent, name) if part)
         blank = DeleteMarker(name, column, parent=parent)
         if _match_deleted(name):
             marker = _read_flag(blank, type_name, rows, topic)
@@ -203,5 +203,6 @@ def _match_words(marker: DeleteMarker, words: Sequence[str]) -> DeleteMarker:
     return marker._replace(condition=f"{marker.condition} {comparison}", words=tuple(words))
 
 
-def _quote(name: str) -> str:
+def quote_column(name: str) -> str:
+    """Quote a name for SQL if it needs that."""
     return name if re.fullmatch(r"[A-Za-z_]\w*", name, re.ASCII) else quote_identifier(name)

@@ -35,7 +35,7 @@ DROPPED_COLUMN = "dropped_column"
 #: A file lacks a column and brings a new one. If that is a rename, the values are split between both. If it is not,
 #: list the new one in ``inferred.columns``.
 RENAMED_COLUMN = "renamed_column"
-#: A file brings a new column ``op``, ``deleted`` or ``is_deleted``, so deletes may be lost. Set ``delete_when``, or
+#: A file brings a new column such as ``op`` or ``is_deleted``, so deletes may be lost. Set ``delete_when``, or
 #: list the column in ``inferred.columns``.
 NEW_DELETE_FLAG = "new_delete_flag"
 #: Records have a ``key`` but no ``value``, so the keys are deleted. If that is meant, set the tombstone flag. Flat rows
@@ -46,6 +46,9 @@ GUESSED_COLUMNS = "guessed_columns"
 #: A change event without a schema has a decimal or bytes that can be read in two ways, or a number that ``DOUBLE``
 #: would round, so a wrong value is stored.
 DOUBTFUL_VALUE = "doubtful_value"
+#: An unquoted CSV value is ``\N`` or ``NULL``, looks escaped, or is ``1.250`` among integers, and no option of the
+#: source says how to read it. Set ``null``, ``escapes`` or ``thousands_separator``.
+AMBIGUOUS_TEXT = "ambiguous_text"
 COLUMN_HAZARDS = (
     MISSING_COLUMNS,
     MISSING_ORDER,
@@ -54,6 +57,7 @@ COLUMN_HAZARDS = (
     NEW_DELETE_FLAG,
     ONLY_KEYS,
     GUESSED_COLUMNS,
+    AMBIGUOUS_TEXT,
     DOUBTFUL_VALUE,
 )
 
@@ -97,9 +101,12 @@ FILE_HAZARDS = (
 
 # Hazards of the changes to a key.
 
-#: ``delete_when`` misses another spelling, such as ``d`` for ``D``, or matches ``""``. Deletes are lost, or live rows
-#: are deleted.
+#: ``delete_when`` misses another spelling, such as ``d`` for ``D``, or matches a placeholder such as ``""`` or ``0``.
+#: Or a change feed has the old row of an update without the new one. Deletes are lost, or live rows are deleted.
 MISSED_DELETE = "missed_delete"
+#: A row has a mark such as ``op = 'D'`` or ``is_deleted``, but its source has no ``delete_when``, so it stays live.
+#: ``init --delete-when none`` allows this.
+IGNORED_DELETE = "ignored_delete"
 #: A transform drops the delete of a live key, or of a key that cannot be traced, so the deleted row stays.
 DROPPED_DELETES = "dropped_deletes"
 #: ``where`` skips the newest row of a live key, so its old row stays. To delete such rows, use ``delete_when``.
@@ -139,6 +146,7 @@ RESTARTED_POSITIONS = "restarted_positions"
 INHERITED_VALUES = "inherited_values"
 KEY_HAZARDS = (
     MISSED_DELETE,
+    IGNORED_DELETE,
     DROPPED_DELETES,
     SKIPPED_UPDATE,
     UNKNOWN_KEY,

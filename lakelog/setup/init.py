@@ -8,18 +8,19 @@ from dataclasses import dataclass, replace
 from typing import TYPE_CHECKING, Any
 
 from lakelog.errors import NOTHING_WRITTEN, InvalidRequest, extend_message
-from lakelog.ingest.columns import fold_name, match_names
+from lakelog.ingest.columns import fold_name, is_struct, match_names
 from lakelog.ingest.inputs.drift import drop_untyped
 from lakelog.ingest.inputs.inference import split_schema
 from lakelog.ingest.inputs.mapping import apply_mapping
+from lakelog.ingest.inputs.tabular import flatten_type
 from lakelog.ingest.messages.kafka import DerivedTopic
 from lakelog.model import soft_deletes
 from lakelog.model.config import AUTO_VECTORS, INFERRED, did_you_mean
-from lakelog.model.delete_signs import find_markers
+from lakelog.model.delete_signs import find_markers, list_delete_words
 from lakelog.model.hints import command_hint, name_invocation, name_option, spell_option, spell_options
-from lakelog.model.input_settings import ALL_COLUMNS, ALLOWED_HAZARDS, EXCEPT, HAZARD_POLICY, PADDED_KEY
+from lakelog.model.input_settings import ALL_COLUMNS, ALLOWED_HAZARDS, EXCEPT, HAZARD_POLICY, IGNORED_DELETE, PADDED_KEY
 from lakelog.model.mapping import MAPPING_OPTIONS, RowMapping, find_references
-from lakelog.model.records import FLAT_FIELDS, UNUSED_FIELD, Types
+from lakelog.model.records import FLAT_FIELDS, UNUSED_FIELD, Types, format_ddl
 from lakelog.model.text import get_hinted_topic
 from lakelog.model.topic_defaults import choose_for_init
 from lakelog.model.transform import INPUT_TYPES
@@ -97,23 +98,36 @@ def describe_section(section: Mapping[str, Any]) -> dict[str, str]:
     return {**COMMENTS, "settings": "\n".join(lines)}
 
 
-def declare_types(spark: SparkSession, sample: Sample | DerivedTopic, text: str) -> Sample:
+def declare_types(spark: SparkSession, sample: Sample | DerivedTopic, text: str) -> Sample | DerivedTopic:
     """Replace the inferred types of the columns in ``text``, such as ``zip STRING, price DECIMAL(18,4)``."""
     from pyspark.sql.types import StructType
 
-    if isinstance(sample, DerivedTopic):
-        raise InvalidRequest(
-            f"{name_option('types')} does not apply to change messages.", effect=NOTHING_WRITTEN, fix="Leave it out."
-        )
     declared = frames.parse_type(spark, text, what=name_option("types"))
     if not isinstance(declared, StructType):
         raise InvalidRequest(
             f"{spell_option('types', text)} names no column.", effect=NOTHING_WRITTEN, fix="Write it as 'zip STRING'."
         )
+    if isinstance(sample, DerivedTopic):
+        return _declare_message_types(spark, sample, declared)
     names = _find_columns(sample, declared.names, name_option("types"))
     columns = {column.name: column.dataType for column in sample.schema}
     columns |= {name: column.dataType for name, column in zip(names, declared, strict=True)}
     return replace(sample, schema=build_struct(columns), declared=tuple(names))
+
+
+def _declare_message_types(spark: SparkSession, topic: DerivedTopic, declared: StructType) -> DerivedTopic:
+    """Replace the types of fields in the key and the value of change messages."""
+    sides = {side: frames.parse_type(spark, getattr(topic, side), what=side) for side in ("key", "value")}
+    fields = {side: flatten_type(side, data_type) for side, data_type in sides.items()}
+    columns = Sample(build_struct(fields["key"] | fields["value"]), rows=(), inputs={})
+    names = _find_columns(columns, declared.names, name_option("types"))
+    types = {name: column.dataType for name, column in zip(names, declared, strict=True)}
+    changed: dict[str, Any] = {}
+    for side, of_side in fields.items():
+        if not types.keys().isdisjoint(of_side):
+            replaced = {name: types.get(name, data_type) for name, data_type in of_side.items()}
+            changed[side] = format_ddl(build_struct(replaced) if is_struct(sides[side]) else replaced[side])
+    return replace(topic, **changed)
 
 
 def impose_types(sample: Sample, columns: StructType, order: Collection[str]) -> Sample:
@@ -170,7 +184,10 @@ def resolve_choices(sample: Sample | DerivedTopic, choices: Choices, source: Map
                 effect=NOTHING_WRITTEN,
                 fix=f"Name a column that grows with each change, or give {spell_option('order_by', NONE)}.",
             )
-    return Chosen(keys, order, by_arrival=choices.order_by == NONE, source_table=source)
+    declines_deletes = choices.delete_when in (NONE, "")
+    return Chosen(
+        keys, order, by_arrival=choices.order_by == NONE, source_table=source, declines_deletes=declines_deletes
+    )
 
 
 def build_section(
@@ -204,8 +221,8 @@ def build_section(
     else:
         flag = soft_deletes.Flag.parse(defaults.get(soft_deletes.SETTING, ""))
         types, inferred, warnings = _derive_types(spark, sample, chosen.keys, order, chosen.source_table, flag)
-        if ALLOWED_HAZARDS not in defaults and sample_checks.has_fixed_width_keys(sample, chosen.keys):
-            settings[ALLOWED_HAZARDS] = PADDED_KEY
+        if ALLOWED_HAZARDS not in defaults and (allowed := _list_allowed_hazards(sample, chosen)):
+            settings[ALLOWED_HAZARDS] = ",".join(allowed)
         settings[INFERRED] = ",".join(inferred)
         if chosen.adopted_table is None and is_enabled(defaults.get(SETTING, True)):
             _reject_reserved_names(types["value"])
@@ -218,6 +235,18 @@ def build_section(
         "partitions": additions.partitions,
     }
     return {name: value for name, value in content.items() if value}, [*warnings, *additions.warnings]
+
+
+def _list_allowed_hazards(sample: Sample, chosen: Chosen) -> list[str]:
+    """List the hazards that the sample or the user's choices show to be intended."""
+    allowed = []
+    if sample_checks.has_fixed_width_keys(sample, chosen.keys):
+        allowed.append(PADDED_KEY)
+    # An adopted table has the rows that its old job kept.
+    keeps_marked = chosen.declines_deletes or (chosen.adopted_table and "delete_when" not in chosen.source_table)
+    if keeps_marked and any(map(list_delete_words, sample.schema.names)):
+        allowed.append(IGNORED_DELETE)
+    return allowed
 
 
 def _reject_reserved_names(value: str) -> None:

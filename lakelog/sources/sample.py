@@ -93,6 +93,7 @@ class Chosen:
         by_arrival: The user has declined an ordering column.
         source_table: The source's table for lakelog.toml so far.
         adopted_table: The table that the topic adopts, which an old job has maintained from this source.
+        declines_deletes: The user has declined a delete condition.
         is_key_guessed: Nobody has named the key or confirmed it.
     """
 
@@ -101,6 +102,7 @@ class Chosen:
     by_arrival: bool
     source_table: Mapping[str, Any]
     adopted_table: TableRef | None = None
+    declines_deletes: bool = False
     is_key_guessed: bool = False
 
 

@@ -44,7 +44,17 @@ Config = Annotated[
     ),
 ]
 Json = Annotated[bool, typer.Option("--json", help="Print the result as one JSON object on stdout.")]
-Yes = Annotated[bool, typer.Option("--yes", "-y", help="Skip the confirmation of destructive operations.")]
+Yes = Annotated[
+    bool,
+    typer.Option(
+        "--yes",
+        "-y",
+        help="Skip the confirmation of destructive operations and of inferred types. In init and adopt, also accept "
+        "each proposal that has no rival: the key, the ordering, the delete condition, the formats of dates and "
+        "numbers, --sync, --parts-by-date, --pattern, --record-path, --select, --null, --quote and --escapes. "
+        "In adopt, also accept --soft-delete and --correct.",
+    ),
+]
 Debug = Annotated[
     bool, typer.Option("--debug", help="Show the log, with the plans and fallbacks taken, and tracebacks.")
 ]

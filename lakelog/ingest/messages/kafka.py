@@ -390,8 +390,8 @@ def describe_table(table: TableTypes, decoding: Decoding, key: Sequence[str] = (
             warnings.append("Every column is in the key. A topic needs a value, so it has the NULL column _unused.")
     if form.schemaless_warning and table.schemaless:
         warnings.append(
-            f"{form.schemaless_warning} If the table has such columns, declare the types with"
-            f" {choose_hint('value=', '--value')} instead."
+            f"{form.schemaless_warning} If the table has such columns, declare their types: in init with"
+            f" {choose_hint('types=', '--types')}, and otherwise in the topic's value."
         )
     precise = [name for name, shape in columns.items() if name in table.too_precise and "timestamp" in shape]
     if precise and decoding.settings.get(NANOSECOND_OPTION) != "truncate":

@@ -68,8 +68,12 @@ def choose_files(source: DirectorySettings) -> list[File]:
     """Return the first files of a directory, up to a limit, and the last, which has the newest columns."""
     files = list_in_order(source)
     if not files:
+        taken = [
+            file for file in source.list_files() if source.takes(file.name) and not source.is_unfinished(file.name)
+        ]
+        empty = [f" {file.name} is empty." for file in taken if not file.size]
         raise InvalidRequest(
-            f"{source} has no file to infer the columns from.",
+            f"{source} has no file to infer the columns from.{''.join(empty[:1])}",
             effect=NOTHING_WRITTEN,
             fix=f"Put a first file there, or include its subdirectories with {spell_option('recursive')}.",
         )

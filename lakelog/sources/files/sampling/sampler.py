@@ -67,7 +67,8 @@ class DirectorySampler(Sampler[DirectorySettings]):
             if paths := layouts.find_record_paths(file, self.source, keys):
                 reason = f"{file.name} seems to have its records in {' or '.join(paths)}."
                 alternative = f"If the outer object is the record, name its key with {name_option('key_columns')}."
-                return Proposal("record_path", paths[0], reason, alternative)
+                is_proven = len(paths) == 1 or paths[0].lower() in layouts.WRAPPER_NAMES
+                return Proposal("record_path", paths[0], reason, alternative, is_proven=is_proven)
         return None
 
     def read(self, keys: Sequence[str], named: Collection[str]) -> Sample | DerivedTopic:
