@@ -109,6 +109,9 @@ MISSED_DELETE = "missed_delete"
 IGNORED_DELETE = "ignored_delete"
 #: A transform drops the delete of a live key, or of a key that cannot be traced, so the deleted row stays.
 DROPPED_DELETES = "dropped_deletes"
+#: A transform aggregates, as with ``groupBy`` and ``sum``, and returns a key that the topic or an earlier delivery has,
+#: so the total of one delivery replaces the total so far.
+PARTIAL_TOTALS = "partial_totals"
 #: ``where`` skips the newest row of a live key, so its old row stays. To delete such rows, use ``delete_when``.
 SKIPPED_UPDATE = "skipped_update"
 #: After a full load, AWS DMS updates a key that the topic lacks. That is how it sends a changed primary key, so the old
@@ -148,6 +151,7 @@ KEY_HAZARDS = (
     MISSED_DELETE,
     IGNORED_DELETE,
     DROPPED_DELETES,
+    PARTIAL_TOTALS,
     SKIPPED_UPDATE,
     UNKNOWN_KEY,
     REPEATED_INSERT,

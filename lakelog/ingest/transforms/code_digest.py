@@ -33,6 +33,12 @@ def mentions(transform: Transform, word: str) -> bool:
     return any(word in ast.dump(node).lower() for node in _find_code(transform))
 
 
+def may_mention(transform: Transform, words: Collection[str]) -> bool:
+    """Return whether the code has any of these words, or has no source text that could tell."""
+    code = " ".join(ast.dump(node).lower() for node in _find_code(transform))
+    return not code or any(word in code for word in words)
+
+
 def _find_code(transform: Transform) -> list[ast.AST]:
     try:
         return _find_named(transform) if isinstance(transform.function, str) else _find_given(transform.function)

@@ -69,7 +69,7 @@ def test_staging_table_delivers_whole_batches_and_no_empty_ones(lake, tmp_path):
         write_deltalake(tmp_path / "staging", lines, mode="overwrite")
 
     stage(10, 1)
-    orders = Orders(lake, tmp_path / "staging", add_lines)
+    orders = Orders(lake, tmp_path / "staging", add_lines, settings={"input.hazards.allowed": "partial_totals"})
     orders.run()
     stage(10, 1)
     stage(10, 2)

@@ -17,6 +17,7 @@ from lakelog.checks.erased_records import ErasureRule
 from lakelog.checks.key_updates import flag_unknown_keys
 from lakelog.checks.known_keys import CurrentRows
 from lakelog.checks.partial import NO_RULES, complete_records
+from lakelog.checks.partial_totals import flag_partial_totals
 from lakelog.checks.skipped_rows import flag_skipped_rows
 from lakelog.checks.soft_deletes import fill_deletes
 from lakelog.checks.split_keys import find_split_keys
@@ -173,6 +174,21 @@ UNSYNCED_DUMPS = AppendCheck(
     applies=lambda attempt: attempt.source_token is not None and attempt.source_token.may_be_dump,
     on_records=_flag_unsynced_dump,
 )
+
+
+def _may_replace_totals(attempt: Attempt) -> bool:
+    """A dump has all rows of its keys, so its totals are right."""
+    is_partial = isinstance(attempt.input.opened, TransformedInput) and attempt.options.dump is None
+    return is_partial and is_reported(attempt.log.config, input_settings.PARTIAL_TOTALS)
+
+
+def _flag_partial_totals(attempt: Attempt, request: Request) -> Request:
+    assert isinstance(attempt.input.opened, TransformedInput)
+    return flag_partial_totals(attempt.log, attempt.input.opened, request)
+
+
+# Stops if a transform's aggregate of one delivery would replace a key's earlier result.
+PARTIAL_TOTALS = AppendCheck(name="partial_totals", applies=_may_replace_totals, on_records=_flag_partial_totals)
 
 
 def _explain_carrying(attempt: Attempt) -> str | None:
@@ -366,6 +382,7 @@ SPLIT_KEYS = AppendCheck(
 CHECKS = Checklist(
     (
         DROPPED_DELETES,
+        PARTIAL_TOTALS,
         SOURCE_TIMES,
         ERASED_KEYS,
         TIED_DELETES,
