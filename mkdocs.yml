@@ -47,6 +47,7 @@ nav:
       - guides/history.md
       - guides/consumers.md
   - Operate:
+      - guides/deploy.md
       - guides/scheduling.md
       - guides/monitoring.md
       - guides/stops.md
