@@ -26,10 +26,10 @@ from lakelog.model.toml_tables import flatten_table
 from lakelog.publishing import target
 from lakelog.publishing.adoption import ExistingTable, examine
 from lakelog.setup import kept_options
+from lakelog.setup.existing_topic import has_topic
 from lakelog.setup.init import NONE, split_names
 from lakelog.setup.keywords import join_names
 from lakelog.setup.python_init import require_same_choices
-from lakelog.setup.replacement import has_topic
 from lakelog.setup.setup_plan import Course, Section
 from lakelog.setup.topic_setup import SetupRequest
 from lakelog.storage import frames

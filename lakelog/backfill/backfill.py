@@ -8,9 +8,11 @@ from dataclasses import replace
 from typing import TYPE_CHECKING
 
 from lakelog.api.binding.lake_context import LakeContext
-from lakelog.api.operations.topics import side_topics
+from lakelog.api.operations.topics import inheritance, side_topics
+from lakelog.api.operations.topics.declarations import apply_declarations
 from lakelog.backfill import switch
 from lakelog.backfill.rebuild import Rebuild
+from lakelog.backfill.staging import find_orphans
 from lakelog.backfill.successor import BackfillOptions, Successor
 from lakelog.backfill.undo import Undo
 from lakelog.errors import NOTHING_WRITTEN, InvalidRequest
@@ -51,12 +53,17 @@ def backfill_topic(
             effect=NOTHING_WRITTEN,
             fix="A backfill loads the sources in the topic's section again.",
         )
+    if not lake.is_lake() and not options.dry_run and find_orphans(lake, name):
+        lake.table.create()
     table_properties.require_writable(lake.root, lake.table.require_lake())
     # The lock excludes a second backfill of the topic, and no other writer.
     lock = table_lock(lake.spark, TableRef.of(lake.root, name, "backfill"))
     with hints_for_topic(name), own_session.run_operation(lake.spark), lock:
         if resumed := _resume_switch(lake, name, options):
             return resumed
+        if not options.dry_run and inheritance.find_interrupted(lake, name) is not None:
+            # Its creation takes over what a deleted topic of this name has left, such as its erased keys.
+            apply_declarations(base, settings.select_topics(name), dry_run=False)
         course = Undo if options.undo else Rebuild
         return _prepare_and_switch(
             lake, lambda: course(lake, name, settings.topics[name], sources, options, properties or {}), before_switch

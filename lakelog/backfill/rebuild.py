@@ -104,7 +104,8 @@ class Rebuild(Successor):
         kept = 0
         new = staging.find_staged(self.lake, self.name, basis)
         if new is None:
-            inherited = staging.inherit_properties(live, is_readable=state is not None) | lost.build_properties()
+            inherited = staging.inherit_properties(live, self.sources, is_readable=state is not None)
+            inherited |= lost.build_properties()
             new = self._create(definition, inherited)
             if keeps:
                 open_handover(new).copy_leading()

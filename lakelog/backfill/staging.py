@@ -25,9 +25,10 @@ from lakelog.model.names import TableRef
 from lakelog.model.ordering import OrderingRule
 from lakelog.model.records import Types, list_flat_columns
 from lakelog.model.side_topics import STAGED_SUFFIX
-from lakelog.model.targets import TABLE_SETTINGS, TARGETS, follows_name
+from lakelog.model.targets import TARGETS
 from lakelog.model.topic_log import TopicLog
-from lakelog.model.topic_properties import COPIED, FORMER_COLUMNS, PREDECESSORS, TAKEOVER, Operation, select_kept
+from lakelog.model.topic_properties import FORMER_COLUMNS, PREDECESSORS, SETTLED, Operation, select_kept
+from lakelog.model.transform import TRANSFORM_SETTINGS
 from lakelog.model.widening import build_struct
 from lakelog.publishing import ownership, publish, target
 from lakelog.publishing.state import read_state, read_table_state
@@ -98,12 +99,7 @@ def _combine_settings(declared: Mapping[str, str], live: TopicContext | None) ->
     stored = live.settings
     if STRATEGY in declared:
         stored = {name: text for name, text in stored.items() if name not in ORDERING}
-    settings = {**stored, **declared}
-    for name in TABLE_SETTINGS if COPIED in live.properties else ():
-        # A copy keeps the table that it has taken over, which has another topic's name.
-        if target.is_enabled(stored.get(name, "")) and follows_name(declared.get(name, "")):
-            settings[name] = stored[name]
-    return settings
+    return {**stored, **declared}
 
 
 def _parse_side(lake: LakeContext, side: str, declared: str | None, live: TopicContext | None) -> DataType:
@@ -132,11 +128,18 @@ def digest_section(declared: TopicDeclaration, sources: Sequence[Source]) -> str
     return compute_digest(declared.key, declared.value, declared.partitions, config.parse(declared.settings), described)
 
 
-def inherit_properties(live: TopicContext, *, is_readable: bool) -> dict[str, str]:
+def inherit_properties(live: TopicContext, sources: Sequence[Source], *, is_readable: bool) -> dict[str, str]:
     """Return what the live topic passes on at once. The switch adds the pause and the published tables."""
     kept = select_kept(Operation.REPLACE, live.properties)
     properties = {name: text for name, text in kept.items() if name not in NAME_PROPERTIES}
-    if TAKEOVER in live.properties and (takeover := Takeover.parse(live.properties)):
+    if settled := SETTLED.read(live.properties):
+        # `Lake.init` insists on a transform that it remembers.
+        for name in TRANSFORM_SETTINGS if all(source.transform is None for source in sources) else ():
+            for options in settled.values():
+                if isinstance(options, dict):
+                    options.pop(name, None)
+        properties[SETTLED] = json.dumps(settled, sort_keys=True)
+    if takeover := Takeover.parse(live.properties):
         properties |= takeover.restart().to_property()
     return properties | build_erasure_properties(live, is_readable=is_readable)
 
@@ -184,6 +187,9 @@ def find_staged(lake: LakeContext, name: str, basis: str) -> TopicContext | None
 def create_staged(lake: LakeContext, name: str, definition: Definition, properties: Mapping[str, str]) -> TopicContext:
     """Create the empty topic, in place of one from an earlier attempt. `confirm_staged` lets a repeat use it."""
     side_topics.discard(lake.table, name, staged=True)
+    # Maintenance deletes tables that the lake knows nothing of.
+    state = replace(side_topics.read_state(lake.table, name), staged=Staged("", lake.clock()))
+    side_topics.store_state(lake.table, name, state)
     staged_name = name + STAGED_SUFFIX
     create.create_log(
         lake.spark,

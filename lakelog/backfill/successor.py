@@ -24,7 +24,7 @@ from lakelog.latest.erasure import erased
 from lakelog.metadata.tail import LogEnd
 from lakelog.model import acceptance
 from lakelog.model.declarations import TopicDeclaration
-from lakelog.model.hints import name_option, spell_command
+from lakelog.model.hints import command_hint, name_option, spell_options
 from lakelog.model.names import TableRef, quote_identifier
 from lakelog.model.results import format_warnings
 from lakelog.model.results.backfills import Backfilled, RowDifferences
@@ -112,10 +112,12 @@ class Successor(ABC):
         warn(text, subject=self.name)
 
     def spell_repeat(self, **options: object) -> str:
-        """Return this command or call with further options, in backticks."""
+        """Return this command or call with further options."""
+        added = spell_options(**options)
         given = {"undo": self.options.undo or None, "lost_rows": self.options.lost_rows}
         given["confirm"] = self.options.confirm or None
-        return f"`{spell_command('backfill', self.name, **{**given, **options})}`"
+        call = f"the same call with {added}" if added else "the same call"
+        return command_hint(call, "backfill", self.name, **{**given, **options})
 
     def require_confirmed(self, problem: str, *, name: str) -> None:
         """Stop at a doubt that only the user can settle, unless they have."""

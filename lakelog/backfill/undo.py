@@ -23,10 +23,9 @@ from lakelog.log import reverted_input
 from lakelog.log.loads import Appends
 from lakelog.metadata import snapshot_registry
 from lakelog.model import config
+from lakelog.model.declared_types import format_declaration
 from lakelog.model.loads import SHORT_ID_LENGTH, Load
-from lakelog.model.names import quote_identifier
 from lakelog.model.ordering import OrderingRule
-from lakelog.model.records import format_ddl
 from lakelog.model.results.backfills import Backfilled
 from lakelog.model.toml_text import format_value
 from lakelog.model.topic_properties import ANCESTORS, PAUSED, RENAMED_KEYS
@@ -109,7 +108,7 @@ class Undo(Successor):
         for side, text in (("key", declared.key), ("value", declared.value)):
             stored = getattr(earlier.types, side)
             if text is not None and not _has_columns(stored, frames.parse_type(earlier.spark, text, what=side), side):
-                lines.append(f"{side} = {format_value(_format_columns(stored))}")
+                lines.append(f"{side} = {format_value(format_declaration(stored))}")
         if declared.partitions not in (None, earlier.partitions):
             lines.append(f"partitions = {earlier.partitions}")
         settings = config.parse(declared.settings)
@@ -191,11 +190,3 @@ def _has_columns(stored: DataType, declared: DataType, side: str) -> bool:
         return stored == declared
     columns = flatten_type(side, stored)
     return all(columns.get(name) == kind for name, kind in flatten_type(side, declared).items())
-
-
-def _format_columns(data_type: DataType) -> str:
-    if data_type.typeName() != "struct":
-        return format_ddl(data_type)
-    return ", ".join(
-        f"{quote_identifier(name)} {format_ddl(kind)}" for name, kind in flatten_type("", data_type).items()
-    )

@@ -7,6 +7,7 @@ from typing import Annotated
 import typer
 
 from lakelog.cli import setup
+from lakelog.cli.backfill import BackfillReport
 from lakelog.cli.console import output
 from lakelog.cli.console.context import CommandContext, TopicArgument, register_command
 from lakelog.cli.console.input import parse_settings
@@ -48,7 +49,7 @@ def init(
     start_over: Annotated[
         bool,
         typer.Option(
-            "--replace", help="Delete the topic and load it again. Settings and the published table are kept."
+            "--replace", help="Change what this command names in the topic's section, and backfill the topic."
         ),
     ] = False,
     loses_history: setup.LosesHistory = False,
@@ -71,6 +72,7 @@ def init(
     from lakelog.publishing import target
     from lakelog.setup import keywords
     from lakelog.setup.init import Choices
+    from lakelog.setup.replacement import Replacement
     from lakelog.setup.setup_plan import Initialization, preview_plan
     from lakelog.setup.topic_setup import SetupRequest
     from lakelog.sources.locations import describe_source
@@ -95,19 +97,22 @@ def init(
         in_catalog="/" not in str(draft.settings.root),
         after=flags.after,
     )
-    plan = setup.set_up(call, draft, request, Initialization)
+    plan = setup.set_up(call, draft, request, Replacement if start_over else Initialization)
+    backfilled = plan.course.result if isinstance(plan.course, Replacement) else None
     log = None if dry_run else plan.course.store.open_lake().topic(topic).log
     table = None if log is None else target.locate(log)
     view = None if log is None else find_reader_view(log)
     preview = preview_plan(plan)
     if call.json:
         document = {"topic": topic, "file": str(draft.file), "section": plan.section, "published": table and str(table)}
-        details = {"view": view, "missing_files": plan.missing_files, "dry_run": dry_run}
+        details = {"view": view, "backfill": backfilled and backfilled.to_dict(), "dry_run": dry_run}
         return output.print_json({**document, **details, **({"preview": preview.to_dict()} if preview else {})})
     setup.print_section(draft, topic, dry_run=dry_run)
     for line in preview.describe() if preview else ():
         output.print_line(line)
-    if log is not None:
+    if backfilled is not None:
+        BackfillReport(call).print_text(backfilled)
+    elif log is not None:
         has_suites = log.config.is_set("quality.suites")
         gets_vectors = table is not None and not log.config.is_set(PUBLISHED_VECTORS)
         _print_next_steps(topic, table, view=view, has_suites=has_suites, gets_vectors=gets_vectors)

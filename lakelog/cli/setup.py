@@ -131,7 +131,9 @@ def set_up(
 
 def print_section(draft: ConfigDraft, topic: str, *, dry_run: bool) -> None:
     """Print what was added to lakelog.toml."""
-    if draft.addition:
+    if draft.addition and topic in draft.content.get("topics", {}):
+        output.print_line(f"{draft.file} {'would have' if dry_run else 'now has'}:\n\n{draft.addition}")
+    elif draft.addition:
         output.print_line(f"{'Would add' if dry_run else 'Added'} to {draft.file}:\n\n{draft.addition}")
     else:
         output.print_line(f"{draft.file} has [topics.{topic}] already.")

@@ -83,6 +83,7 @@ class Lake(BaseLake):
         yes: bool = False,
         replace: bool = False,
         confirm: bool = False,
+        lost_rows: str | None = None,
         dry_run: bool = False,
         **file_options: Any,
     ) -> dict[str, Any]:
@@ -118,9 +119,9 @@ class Lake(BaseLake):
                 settings ``history.keep``, ``history.time`` and ``publish.history.table``.
             yes: Accept what the data suggests for the key, the order, the deletes and ``sync``, where they are left
                 out. Otherwise the call raises an error that shows the suggestions.
-            replace: Delete the topic's records without asking, so that the next run loads the source again. The topic
-                keeps its settings, and the published table its rows until that run replaces them.
-            confirm: With ``replace``, accept that the history table loses the periods that no source has any more.
+            replace: Change what the call names, keep the topic's other choices and options, and `backfill` it.
+            confirm: With ``replace``, as in `backfill`.
+            lost_rows: With ``replace``, as in `backfill`.
             dry_run: Return the configuration, with any suggestions, and change nothing. A warning shows what a
                 transform returns for a sample.
             file_options: Any other option of the source, under its name in lakelog.toml. Examples are ``exclude``,
@@ -137,7 +138,7 @@ class Lake(BaseLake):
         Raises:
             InvalidRequest: The source is empty, a choice is missing or does not fit the data, or the topic exists
                 with another key, order or type (TOPIC_ALREADY_EXISTS).
-            Refused: A replacement would take periods from the history table, and is not confirmed (LOG_HELD).
+            Refused: The backfill of ``replace`` has stopped, and left the topic as it was.
 
         Example::
 
@@ -182,6 +183,7 @@ class Lake(BaseLake):
             after=join_names("after", after),
             start_over=replace,
             loses_history=confirm,
+            lost_rows=lost_rows,
             dry_run=dry_run,
         )
 

@@ -9,7 +9,6 @@ from lakelog.model.dependencies import AFTER, Dependencies
 from lakelog.project.draft import ConfigDraft
 from lakelog.project.settings import Settings
 from lakelog.setup import init, kept_options, topic_setup
-from lakelog.setup.replacement import Replacement
 from lakelog.setup.setup_plan import Section, Store
 from lakelog.setup.topic_setup import SetupRequest
 
@@ -49,13 +48,13 @@ class FileStore(Store):
             return topic_setup.adjust_section(self.existing, derive(), request)
         return None
 
-    def keep_options(self, request: SetupRequest, earlier: Replacement) -> SetupRequest:
-        """Keep the options that were added to the file since the last setup."""
-        return earlier.complete_request() if request.start_over else request
+    def recall_section(self, request: SetupRequest) -> Section:
+        """Return the file's section."""
+        return dict(self.existing)
 
-    def remember(self, request: SetupRequest, section: Section, earlier: Replacement | None) -> dict[str, str]:
-        """Record which options came from the command."""
-        return {} if earlier is None else earlier.record_options(section)
+    def remember(self, request: SetupRequest, section: Section) -> dict[str, str]:
+        """Return nothing, because the file has it all."""
+        return {}
 
     def recall_after(self, topic: str) -> Sequence[str] | None:
         """Return the section's ``after``."""

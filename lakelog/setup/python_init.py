@@ -16,20 +16,21 @@ from lakelog.ingest.inputs.tabular import flatten_type, flatten_types
 from lakelog.ingest.messages.options import READ_LOGICAL_TYPES
 from lakelog.ingest.messages.shapes import NUMBERS
 from lakelog.model.declarations import TopicDeclaration
+from lakelog.model.declared_types import format_declaration
 from lakelog.model.dependencies import AFTER
-from lakelog.model.names import check_topic_name, quote_identifier
+from lakelog.model.names import check_topic_name
 from lakelog.model.ordering import add_order_by
-from lakelog.model.records import format_ddl
 from lakelog.model.text import hints_for_config
 from lakelog.model.topic_properties import SETTLED
 from lakelog.model.transform import INPUT_TYPES, TRANSFORM, TRANSFORM_ARGS, Transform, digest_arguments
 from lakelog.model.warning import warn
 from lakelog.project.settings import Settings, parse_mapping
+from lakelog.setup.existing_topic import has_topic, open_existing
 from lakelog.setup.init import ADJUSTABLE, NONE, Choices, split_names
-from lakelog.setup.kept_options import CHOICES, keep_options, warn_of_dropped
+from lakelog.setup.kept_options import LOCATION
 from lakelog.setup.keywords import KEYWORDS, parse_source_keywords, parse_topic_settings
 from lakelog.setup.lookups import add_after
-from lakelog.setup.replacement import Replacement, has_topic
+from lakelog.setup.replacement import Replacement
 from lakelog.setup.setup_plan import Initialization, Section, Store, apply_setup, plan_setup, preview_plan
 from lakelog.setup.topic_setup import Dialog, SetupRequest, derive_section
 from lakelog.sources.configured import parse_source
@@ -37,8 +38,6 @@ from lakelog.sources.locations import describe_source
 from lakelog.storage import frames
 
 if TYPE_CHECKING:
-    from pyspark.sql.types import DataType
-
     from lakelog.api.base_lake import BaseLake
     from lakelog.api.binding.context import TopicContext
 
@@ -80,6 +79,7 @@ def init_topic(
     accept: bool,
     start_over: bool,
     loses_history: bool,
+    lost_rows: str | None,
     dry_run: bool,
 ) -> dict[str, Any]:
     """Create the topic unless it exists, and return its configuration. See `Lake.init` and `SetupRequest`."""
@@ -102,7 +102,9 @@ def init_topic(
     )
     dialog = WarningDialog(topic)
     with hints_for_config(is_file=False):
-        plan = plan_setup(request, Initialization(TopicStore(lake, dialog), dialog))
+        store = TopicStore(lake)
+        course = Replacement(store, dialog, lost_rows=lost_rows) if start_over else Initialization(store, dialog)
+        plan = plan_setup(request, course)
         section = plan.section
         if preview := preview_plan(plan):
             dialog.inform("\n".join(preview.describe()))
@@ -118,9 +120,8 @@ class TopicStore(Store):
 
     has_session = True
 
-    def __init__(self, lake: BaseLake, dialog: Dialog) -> None:
+    def __init__(self, lake: BaseLake) -> None:
         self._lake = lake
-        self._dialog = dialog
         self.open_lake = lambda: lake
         self.existing = {}
 
@@ -147,16 +148,24 @@ class TopicStore(Store):
         section = _describe_topic(context, source)
         return {**section, "settings": {**section["settings"], **request.settings}}
 
-    def keep_options(self, request: SetupRequest, earlier: Replacement) -> SetupRequest:
-        """Keep the choices, and not the other options, as a repeated call does."""
-        options = _read_last_options(earlier)
-        return keep_options(request, self._dialog, options, stated=options.keys() - {*CHOICES, "removed_rows"})
+    def recall_section(self, request: SetupRequest) -> Section:
+        """Return the topic as it is stored, with the options of the last call. Secrets and code are not stored."""
+        context = open_existing(self._lake, request.topic)
+        if context is None:
+            return {}
+        section = _describe_topic(context, {})
+        stored = SETTLED.read(context.properties)
+        if LAST_OPTIONS not in stored:
+            return {**section, "sources": []}
+        _require_transform(context, request)
+        options = {**stored[LAST_OPTIONS], **_read_settled(context, request)}
+        options = {name: value for name, value in options.items() if name not in (TRANSFORM, TRANSFORM_ARGS)}
+        location = {name: value for name, value in request.source_table.items() if name in LOCATION}
+        return {**section, "sources": [{**location, **options}]}
 
-    def remember(self, request: SetupRequest, section: Section, earlier: Replacement | None) -> dict[str, str]:
+    def remember(self, request: SetupRequest, section: Section) -> dict[str, str]:
         """Record what the choices and the sample have added to the source."""
         (source,) = section["sources"]
-        if earlier is not None:
-            warn_of_dropped(self._dialog, _read_last_options(earlier), source)
         return {SETTLED: _format_settled(request, source)}
 
     def recall_after(self, topic: str) -> Sequence[str] | None:
@@ -179,10 +188,6 @@ class TopicStore(Store):
         if changes and request.dry_run:
             apply_declarations(self._lake, changes, dry_run=True)
         return replace(settings, topics=changes)
-
-
-def _read_last_options(earlier: Replacement) -> dict[str, Any]:
-    return dict(json.loads(earlier.old.properties.get(SETTLED, "{}")).get(LAST_OPTIONS, {}))
 
 
 def _format_settled(request: SetupRequest, source: Mapping[str, Any]) -> str:
@@ -234,27 +239,34 @@ def _warn_of_changed_options(context: TopicContext, source: Mapping[str, Any]) -
     if changes:
         warn(
             f"{context.name}: this call changes {' and '.join(changes)}. That applies to what is loaded from now on."
-            " To delete the topic's rows and load the source again with these options, pass replace=True once."
+            " To load the source again with these options, pass replace=True once."
         )
 
 
 def _recall_source(context: TopicContext, request: SetupRequest) -> dict[str, Any] | None:
     """Complete a source with what an earlier call settled, or return None if there was no such call."""
-    stored = json.loads(context.properties.get(SETTLED, "{}"))
-    settled = stored.get(request.source.KIND)
-    if settled is None:
+    if request.source.KIND not in SETTLED.read(context.properties):
         return None
-    earlier = stored.get(LAST_OPTIONS, {}).get(TRANSFORM)
+    _require_transform(context, request)
+    return request.override(_read_settled(context, request))
+
+
+def _read_settled(context: TopicContext, request: SetupRequest) -> dict[str, Any]:
+    settled = dict(SETTLED.read(context.properties).get(request.source.KIND, {}))
+    if INPUT_TYPES in settled:
+        settled[INPUT_TYPES] = dict(settled[INPUT_TYPES])
+    return settled
+
+
+def _require_transform(context: TopicContext, request: SetupRequest) -> None:
+    earlier = SETTLED.read(context.properties).get(LAST_OPTIONS, {}).get(TRANSFORM)
     if earlier and request.source.transform is None:
         raise InvalidRequest(
             f"{context.name} was set up with the transform {earlier}, which this call leaves out.",
             effect=NOTHING_WRITTEN,
-            fix=f"Pass {TRANSFORM}= in every call, because code is never loaded from the lake. To start again without"
-            " it, pass replace=True once.",
+            fix=f"Pass {TRANSFORM}= in every call, because code is never loaded from the lake. To do without it, remove"
+            " it from the configuration that the call returns, and pass that to lake.backfill().",
         )
-    if INPUT_TYPES in settled:
-        settled[INPUT_TYPES] = dict(settled[INPUT_TYPES])
-    return request.override(settled)
 
 
 def _sample_source(context: TopicContext, request: SetupRequest) -> dict[str, Any]:
@@ -291,8 +303,7 @@ def require_same_choices(context: TopicContext, request: SetupRequest) -> None:
         return InvalidRequest(
             f"{context.name} already exists with {stored}, not {given}.",
             effect=NOTHING_WRITTEN,
-            fix="Correct the call or choose another name. Or pass replace=True once, which deletes the topic's"
-            " records, so that the next run loads the source again.",
+            fix="Correct the call or choose another name. Or pass replace=True once, to load the source again.",
             name="TOPIC_ALREADY_EXISTS",
         )
 
@@ -325,18 +336,9 @@ def _describe_topic(context: TopicContext, source: Mapping[str, Any]) -> dict[st
     order = list(context.rule.columns)
     ordering = add_order_by({}, order)
     return {
-        "key": _format_declaration(context.types.key),
-        "value": _format_declaration(context.types.value),
+        "key": format_declaration(context.types.key),
+        "value": format_declaration(context.types.value),
         **({"order_by": order} if order else {}),
         "settings": {name: text for name, text in context.settings.items() if name not in ordering},
         "sources": [source],
     }
-
-
-def _format_declaration(data_type: DataType) -> str:
-    """Format a struct as a list of columns, to which a user can append another."""
-    from pyspark.sql.types import StructType
-
-    if not isinstance(data_type, StructType):
-        return format_ddl(data_type)
-    return ", ".join(f"{quote_identifier(field.name)} {format_ddl(field.dataType)}" for field in data_type)

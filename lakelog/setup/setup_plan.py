@@ -12,20 +12,21 @@ from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass, replace
 from typing import TYPE_CHECKING, Any
 
-from lakelog.api.operations.topics.declarations import apply_declarations
-from lakelog.errors import InvalidRequest
+from lakelog.api.operations.topics.declarations import apply_declarations, check_creation
+from lakelog.errors import NOTHING_WRITTEN, InvalidRequest
 from lakelog.model import soft_deletes
 from lakelog.model.config import ALL_VECTORS
 from lakelog.model.dependencies import Dependencies
+from lakelog.model.hints import spell_option
 from lakelog.model.results.previews import TransformPreview
 from lakelog.model.toml_tables import flatten_table
 from lakelog.model.topic_defaults import choose_for_history
 from lakelog.project.after import require_known
 from lakelog.project.settings import Settings
-from lakelog.setup import history_setup, kept_options, kept_settings, lookups, source_flag
+from lakelog.setup import history_setup, kept_options, lookups, source_flag
+from lakelog.setup.existing_topic import has_inheritance, has_topic, list_orphans, open_existing
 from lakelog.setup.init import split_names
 from lakelog.setup.preview import preview_transform
-from lakelog.setup.replacement import Replacement, describe_earlier
 from lakelog.setup.topic_setup import Dialog, SetupRequest, derive_section
 from lakelog.sources.configured import parse_source
 from lakelog.sources.locations import correct_kind
@@ -71,12 +72,12 @@ class Store(ABC):
         """Return the topic's section if the request repeats an earlier setup. ``derive`` samples the source."""
 
     @abstractmethod
-    def keep_options(self, request: SetupRequest, earlier: Replacement) -> SetupRequest:
-        """Add the options of the source that outlast a replacement."""
+    def recall_section(self, request: SetupRequest) -> Section:
+        """Return the section that a replacement edits, which may be incomplete or empty."""
 
     @abstractmethod
-    def remember(self, request: SetupRequest, section: Section, earlier: Replacement | None) -> dict[str, str]:
-        """Return the properties of the log that the next setup reads. ``earlier`` is what a new topic replaces."""
+    def remember(self, request: SetupRequest, section: Section) -> dict[str, str]:
+        """Return the properties of the log that the next setup reads."""
 
     @abstractmethod
     def recall_after(self, topic: str) -> Sequence[str] | None:
@@ -100,7 +101,7 @@ class Store(ABC):
 
 
 class Course(ABC):
-    """The steps in which ``init`` and ``adopt --from`` differ: `draft`, `review` and `prepare`, in that order.
+    """The steps in which ``init``, its ``--replace`` and ``adopt --from`` differ: `draft`, `review` and `prepare`.
 
     Attributes:
         properties: What to remember in the topic's log. `draft` sets it.
@@ -140,49 +141,54 @@ class Course(ABC):
         """Return the topic's section. Writes nothing."""
 
     @abstractmethod
-    def review(self, settings: Settings) -> list[str]:
-        """Check the declared topic, and return the loaded files that it could not load again. Writes nothing."""
+    def review(self, settings: Settings) -> None:
+        """Check the declared topic. Writes nothing."""
 
-    @abstractmethod
     def prepare(self, settings: Settings) -> None:
         """Change the lake so that the section can be applied."""
+        return
 
 
 class Initialization(Course):
-    """The course of ``init``, which creates, repeats or replaces a topic."""
+    """The course of ``init``, which creates a topic or repeats its setup."""
 
-    _earlier: Replacement | None = None
+    _new_topic: str | None = None
 
     def draft(self, request: SetupRequest) -> Section:
         """Derive the section, or recall it if the request is a repetition."""
         store = self.store
-        request = request if request.start_over else store.recall(request)
+        request = store.recall(request)
         derive = functools.cache(lambda: self.derive(request))
-        if not request.start_over and (section := store.find_repetition(request, derive)) is not None:
-            self.is_repeated = True
-            self.properties = store.remember(request, section, None)
-            return section
-        if not (request.start_over or store.has_session):
-            # The questions about files are settled before Spark starts.
-            derive()
-            if request.dry_run:
-                return derive()
-        self._earlier = Replacement(store.open_lake(), request, self.dialog, store.existing)
-        self._earlier.require_allowed()
-        completed = store.keep_options(request, self._earlier)
-        self.kept_options = completed.source_table.keys() - request.source_table.keys()
-        derived = derive() if completed == request else self.derive(completed)
-        self.properties = store.remember(completed, derived, self._earlier)
-        return self._earlier.complete_section(derived)
+        section = store.find_repetition(request, derive)
+        self.is_repeated = section is not None
+        if section is None:
+            if not store.has_session:
+                # The questions about files are settled before Spark starts.
+                derive()
+            if not request.dry_run:
+                self._require_unused(request.topic)
+            if store.has_session or not request.dry_run:
+                self._new_topic = request.topic
+            section = derive()
+        self.properties = store.remember(request, section)
+        return section
 
-    def review(self, settings: Settings) -> list[str]:
-        """Check that a new topic can be created, and warn of what a replacement loses."""
-        return [] if self._earlier is None else self._earlier.review(settings)
+    def _require_unused(self, topic: str) -> None:
+        lake = self.store.open_lake()
+        is_taken = self.store.existing or has_topic(lake, topic)
+        if is_taken or (list_orphans(lake, topic) and not has_inheritance(lake, topic)):
+            raise InvalidRequest(
+                f"{topic} is set up differently already.",
+                effect=NOTHING_WRITTEN,
+                fix=f"Choose another name, or add {spell_option('replace')} to make these changes, load the source"
+                " again and replace the published rows.",
+                name="TOPIC_ALREADY_EXISTS",
+            )
 
-    def prepare(self, settings: Settings) -> None:
-        """Delete the topic that is replaced, after a confirmation."""
-        if self._earlier is not None:
-            self._earlier.make_room(self.properties)
+    def review(self, settings: Settings) -> None:
+        """Check that a new topic can be created."""
+        if self._new_topic is not None:
+            check_creation(self.store.open_lake(), self._new_topic, settings.topics[self._new_topic])
 
 
 @dataclass(frozen=True)
@@ -191,14 +197,12 @@ class SetupPlan:
 
     Attributes:
         settings: The configuration with the topic's declaration.
-        missing_files: The loaded files that a replaced topic's sources no longer have.
     """
 
     request: SetupRequest
     course: Course
     section: Section
     settings: Settings
-    missing_files: list[str]
 
 
 def preview_plan(plan: SetupPlan) -> TransformPreview | None:
@@ -229,12 +233,12 @@ def plan_setup(request: SetupRequest, course: Course) -> SetupPlan:
         section = lookups.add_after(section, after)
         course.properties |= course.store.remember_after(after, course.properties)
     settings = course.store.declare(request, section, is_repeated=course.is_repeated)
-    course.properties |= kept_settings.record_given(request)
     if table := kept_options.find_source(request, kept_options.list_sources(section)):
         source = parse_source(table, "init", request.folder)
         kept = source.SETTINGS if course.is_repeated else course.kept_options
         course.properties |= source.record_setup(request.source_table, kept=kept)
-    return SetupPlan(request, course, section, settings, course.review(settings))
+    course.review(settings)
+    return SetupPlan(request, course, section, settings)
 
 
 def _choose_after(request: SetupRequest, course: Course) -> Sequence[str] | None:
@@ -262,8 +266,8 @@ def _add_earlier_settings(request: SetupRequest, store: Store) -> SetupRequest:
     earlier = dict(flatten_table(store.existing.get("settings", {})))
     has_history = request.history or history_setup.needs_tracked_columns(request.settings)
     are_needed = request.start_over or (store.has_session and (has_history or soft_deletes.SETTING in request.settings))
-    if are_needed:
-        earlier = kept_settings.combine_settings(earlier, describe_earlier(store.open_lake(), request.topic))
+    if are_needed and (topic := open_existing(store.open_lake(), request.topic)) is not None:
+        earlier = {**topic.settings, **earlier}
     if request.infers_flag_type is None:
         settings, is_open = source_flag.recall_type(request.settings, earlier)
         request = replace(request, settings=settings, infers_flag_type=is_open)
