@@ -63,7 +63,7 @@ def adopt_with_source(
         after=None if after is None else [after],
     )
     dialog = WarningDialog(topic)
-    course = Adoption(options, TopicStore(lake, dialog), dialog)
+    course = Adoption(options, TopicStore(lake), dialog)
     with hints_for_config(is_file=False):
         plan = plan_setup(request, course)
         if not dry_run:

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import json
 from collections.abc import Collection, Iterator, Sequence
+from dataclasses import replace
 from functools import cached_property
 from typing import TYPE_CHECKING
 
@@ -49,12 +50,20 @@ class LostInput:
         self.is_mirror = any(tail.state.mirror for tail in end.tails.values())
         remainders = [(source, source.find_remainder(topic)) for source in sources]
         self.present = [file for _, remainder in remainders for file in remainder.files or ()]
+        self._present_by_name = {file.name: file for file in self.present}
         identities = sorted({entry.source for entry in self.appends.entries if entry.is_file})
         self.loaded = {name: list(ledger.read_entries(context.log, name).values()) for name in identities}
         entries = [entry for listed in self.loaded.values() for entry in listed]
         self.missing = list_missing(entries, self.present)
         self.remainders = [(source, self._check_dumps(source, remainder)) for source, remainder in remainders]
-        self.overwritten = list_overwritten(entries, self.present)
+        self.overwritten = list_overwritten([self._add_outdated(entry) for entry in entries], self.present)
+
+    def _add_outdated(self, entry: LedgerEntry) -> LedgerEntry:
+        """Count an entry as an earlier delivery if its file may have changed since. No run has seen that yet."""
+        file = self._present_by_name.get(entry.name)
+        if file is None or (file.size, file.modified) == (entry.size, entry.modified):
+            return entry
+        return replace(entry, earlier=(*entry.earlier, entry))
 
     def _check_dumps(self, source: Source, remainder: Remainder) -> Remainder:
         """Count a folder of dumps as complete only if it has the last dump that was loaded, or a later one."""

@@ -24,12 +24,13 @@ from lakelog.log.loads import Appends
 from lakelog.metadata import snapshot_registry
 from lakelog.metadata.progress import read_progress
 from lakelog.metadata.tail import scan_log_end
+from lakelog.model.hints import spell_option
 from lakelog.model.names import TableRef
 from lakelog.model.results.backfills import Backfilled, RowDifferences
 from lakelog.model.targets import CURRENT, HISTORY, Target
 from lakelog.model.text import format_count
 from lakelog.model.topic_log import TopicLog
-from lakelog.model.topic_properties import SKIPPED_INPUT
+from lakelog.model.topic_properties import SKIPPED_INPUT, TAKEOVER
 from lakelog.publishing import ownership, target
 from lakelog.sources import loaded_with
 from lakelog.sources.append import try_record
@@ -176,6 +177,12 @@ class Rebuild(Successor):
         lost_periods.review_history(
             live.log, lambda: lost.count_periods(kept), history_table, self._build_history_review()
         )
+        if TAKEOVER in live.properties:
+            self.warn(
+                "it has adopted a table. Loading the source again can lose manual edits, and the values of kept and"
+                " insert-only columns. To start again from the table's rows instead, repeat adopt with"
+                f" {spell_option('replace')}."
+            )
         for notice in lost.list_notices():
             self.warn(notice)
         if not moving.keeps_history(live.spark, live.silver):

@@ -100,7 +100,7 @@ def test_a_write_during_the_switch_is_kept_or_rejected_and_a_pause_stays(lake, t
     run_before_first_call(monkeypatch, switch, "finish", append_too_late)
     assert project.backfill().kept == 1
     assert project.read() == [(1, 10), (2, 22)]
-    assert project.topic.pause("again").reason == "migration"
+    assert project.topic.resume().reason == "migration"
 
     append(4)
     assert project.topic.latest(fresh=True).count() == 3

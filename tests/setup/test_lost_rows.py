@@ -1,6 +1,6 @@
-"""The rows that no source has any more reach the new topic's quarantine, also through kills and changed types."""
+"""Which rows and loads a Delta table or a Kafka topic can no longer deliver."""
 
-from pathlib import Path
+import json
 from types import SimpleNamespace
 
 import pyarrow
@@ -8,50 +8,15 @@ import pytest
 from deltalake import DeltaTable, write_deltalake
 
 from lakelog.api.operations.recovery.expired_input import check_removals
+from lakelog.backfill.lost_rows import Gap, select_lost_rows
+from lakelog.latest.fresh import read_fresh_rows, read_topic_state
 from lakelog.log.stored_rows import LedgerRow
-from lakelog.maintenance import create, delete
 from lakelog.model.results import RemovedInput
 from lakelog.recovery.restore.removed_inputs import Removal
-from lakelog.setup.lost_rows import Gap, find_lost_rows
 from lakelog.sources.kafka import remainder
 from lakelog.sources.kafka.source import KafkaSource
 from lakelog.sources.table import TableSource
-from tests.job.incidents import INIT, deliver
-from tests.job.kills import Killed, die_after
-from tests.printed import run_printed
-from tests.sources.databases.replicas import read_rows, run, run_json
-
-
-@pytest.mark.long
-def test_rows_survive_kills_and_a_second_replacement(spark, cli, tmp_path, monkeypatch):
-    monkeypatch.chdir(tmp_path)
-    deliver("d1.csv", "1,10", "2,many", "3,30")
-    deliver("d2.csv", "3,31")
-    run(cli, f"{INIT} --types 'amount STRING'")
-    run(cli, "run --all")
-    Path("in/d1.csv").unlink()
-    assert "No source can deliver 2 rows again" in run(cli, f"{INIT} --replace --dry-run").err
-    assert not Path("lake/orders/quarantine").exists()
-
-    unchanged = f"{INIT} --replace --yes --types 'amount STRING'"
-    for owner, step in [(delete, "begin"), (delete, "remove"), (create, "complete")]:
-        with monkeypatch.context() as patch, pytest.raises(Killed):
-            patch.setattr(owner, step, die_after(getattr(owner, step), 0))
-            cli(unchanged)
-    run(cli, unchanged)
-
-    said = run(cli, f"{INIT} --replace --yes --types 'amount INT'").err
-    assert "keeps 2 records from an earlier replacement" in said
-    assert "1 row of a replaced topic did not fit" in said
-    assert "many" in run_printed(cli, said, "quarantine list", json=True).out
-    run_printed(cli, said, "quarantine requeue")
-    run(cli, "run --all")
-    assert read_rows("orders") == [(1, 10), (3, 31)]
-
-    said = run(cli, unchanged).err
-    assert "No source can deliver 1 row again" in said
-    assert "appended directly or requeued: 1 record" in said
-    assert "many" in run_printed(cli, said, "quarantine list", json=True).out
+from tests.sources.databases.replicas import run, run_json
 
 
 @pytest.mark.long
@@ -80,9 +45,9 @@ def test_vacuumed_versions_of_a_shared_table_are_counted(spark, cli, tmp_path, m
     DeltaTable("bronze").vacuum(0, dry_run=False, enforce_retention_duration=False)
     append(1, 2, "customer")
     append(2, None)
-    said = run(cli, f"{init} --replace --dry-run").err
-    assert "No source can deliver 2 rows again" in said
-    assert "may no longer have all versions from 0 on" in said
+    preview = run(cli, "backfill orders --dry-run --json")
+    assert json.loads(preview.out)["kept"] == 2
+    assert "may no longer have all versions from 0 on" in preview.err
 
 
 def test_restore_names_an_undeclared_source_as_unchecked():
@@ -117,5 +82,9 @@ def test_older_change_in_the_source_does_not_stand_in_for_a_row(spark, lake, tmp
     topic.append([{"id": key, "rev": 2} for key in (1, 2, 3, 4)])
     write_deltalake(tmp_path / "events", pyarrow.table({"id": [1, 2, 3], "rev": [1, 2, 3]}))
     source = TableSource(str(tmp_path / "events"))
-    lost = find_lost_rows(topic.log, [Gap(0, 0, 4)], [(source, source.find_remainder(topic))])
-    assert (sorted(row["key"]["id"] for row in lost.rows.collect()), lost.is_exact) == ([1, 4], True)
+    remainders = [(source, source.find_remainder(topic))]
+    rows = read_fresh_rows(topic.log, read_topic_state(topic.log))
+    lost, is_exact = select_lost_rows(
+        topic.log, rows, remainders, gaps=[Gap(0, 0, 4)], certain=[], doubts_flagged=False
+    )
+    assert (sorted(row["key"]["id"] for row in lost.collect()), is_exact) == ([1, 4], True)
