@@ -110,11 +110,14 @@ def resolve_changes(log: TopicLog, request: Request) -> Request:
         scope = TABLE_SQL if combines_tables(summary) else "''"
         if SNAPSHOT_END in events:
             rows = frames.checkpoint_lazily(rows)
-            deletes = summary.settings.get("snapshot.missing.keys") == "delete"
+            mode = summary.settings.get("snapshot.missing.keys")
             is_first_load = CHANGE not in events and not any(read_log_end(log).ends().values())
-            ended = _end_snapshots(log, rows, scope, deletes=deletes, is_first_load=is_first_load)
+            ended = _end_snapshots(log, rows, scope, deletes=mode == "delete", is_first_load=is_first_load)
             rows = ended.rows
-            hazards += ended.hazards
+            if mode == "warn":
+                warnings |= {hazard.describe(): 0 for hazard in ended.hazards}
+            else:
+                hazards += ended.hazards
             if ended.spared:
                 warnings[SPARED_KEYS] = ended.spared
             if ended.deleted and request.offsets:
@@ -346,10 +349,11 @@ def _end_snapshots(
         return ended
     if not deletes:
         hazard = Hazard(
-            f"A full snapshot has ended without {format_count(count, 'key')} that the topic has. If the source deleted"
-            " those rows while no changes were captured, load the snapshot with the decode option"
-            " snapshot.missing.keys=delete. If the snapshot covers only some rows, set the option to keep.",
+            f"A full snapshot has ended without {format_count(count, 'key')} that the topic has.",
             kind=SNAPSHOT_LACKS_KEYS,
+            fix="If the source deleted those rows while no changes were captured, set the decode option"
+            " snapshot.missing.keys=delete. If the snapshot covers only some rows, set it to keep.",
+            examples=find_affected(missing.select("key")).examples,
         )
         return ended._replace(hazards=(hazard,))
     if unreadable := find_unreadable_keys(log, unloaded, count):

@@ -176,9 +176,7 @@ def derive_section(
     with dialog.show_progress(f"reading {source}") if sampler.NEEDS_SPARK else nullcontext():
         sample = sampler.read(keys, _list_named_columns(request))
     if source.transform is not None:
-        sample, added, notes = transform_sample(
-            sampler, sample, source.transform, request.adopted, is_new_topic=not request.keeps_formats
-        )
+        sample, added, notes = transform_sample(sampler, sample, source.transform, request.adopted)
         for note in notes:
             dialog.inform(note)
         on_transformed(sample)

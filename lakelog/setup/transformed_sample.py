@@ -55,7 +55,6 @@ def transform_sample(
     adopted: ExistingTable | None = None,
     *,
     fits_types: bool = True,
-    is_new_topic: bool = False,
 ) -> TransformedSample:
     """Settle the types of the input, and run the function on the sampled deliveries.
 
@@ -64,7 +63,6 @@ def transform_sample(
     Args:
         adopted: The table that the topic adopts, if any.
         fits_types: Choose the types with which the function reproduces that table.
-        is_new_topic: Reject a function that asks Spark for a row's file. Otherwise that is a warning.
 
     Raises:
         InvalidRequest: The function fails, or the source has change events.
@@ -108,7 +106,7 @@ def transform_sample(
     for result in results.values():
         file_names.check_mapping(transform, sampler.source.mapping, result.columns)
         plan = explain_frame(result.call_again())
-        warnings += file_names.check_function(transform, plan, is_new_topic=is_new_topic)
+        file_names.check_function(transform, plan)
         warnings += list_plan_warnings(transform, plan)
     layouts = list(map(select_values, results.values()))
     schema: Any = functools.reduce(add_fields, [make_nullable(clean_names(rows.schema)) for rows in layouts])

@@ -15,8 +15,8 @@ from lakelog.ingest.files.partitions import find_partitions
 from lakelog.ingest.inputs.opening import FileOptions, build_csv_settings
 from lakelog.model.mapping import RowMapping
 from lakelog.sources.append import append_from
+from lakelog.sources.files.advice import describe_removed_files
 from lakelog.sources.files.directory import DirectorySource, sort_names
-from lakelog.sources.files.loading import FILES_GONE
 
 DMS = RowMapping(preset="dms")
 
@@ -130,7 +130,7 @@ def test_dms_directory_without_headers(lake, tmp_path):
     )
     topic.configure({"input.hazards": "warn"})
     warnings = " ".join(append_from(topic, [source])[0].warnings)
-    assert FILES_GONE in warnings and f"{UNKNOWN_KEYS} For example: id=7." in warnings
+    assert describe_removed_files() in warnings and f"{UNKNOWN_KEYS} For example: id=7." in warnings
 
 
 @pytest.mark.long

@@ -13,17 +13,20 @@ from lakelog.ingest.files.tasks import ship_modules
 from lakelog.ingest.messages.decoder import PASSED_COLUMNS, RecordDecoder, decode_batches
 from lakelog.ingest.messages.events import TableName
 from lakelog.ingest.messages.format import MessageFormat
-from lakelog.ingest.messages.options import DecodeOptions
+from lakelog.ingest.messages.options import HAZARD_SEPARATOR, DecodeOptions
 from lakelog.ingest.messages.shapes import Shape, convert_to_shape, merge_shapes
 from lakelog.ingest.messages.tables import TableChoice, list_tables, parse_origin
 from lakelog.ingest.messages.types import TypeCollector, collect_batches
 from lakelog.ingest.request import CHANGED_AT, Request
 from lakelog.model import changes
 from lakelog.model.changes import CHANGE, DELETE, SKIPPED, SNAPSHOT, SNAPSHOT_END, TOMBSTONE, TRUNCATE, build_header_sql
+from lakelog.model.hazards import Hazard
+from lakelog.model.input_settings import ALLOWABLE_HAZARDS
 from lakelog.model.mirroring import MirroredRanges
 from lakelog.model.origins import ChangeSummary, ServerProgress
 from lakelog.model.records import HEADERS, Types, build_schema, find_timestamp_problem, from_ms
 from lakelog.model.spark_functions import F
+from lakelog.model.text import format_count
 from lakelog.storage import frames, tables
 from lakelog.storage.workarounds.arrow_schemas import to_arrow_schema
 
@@ -113,6 +116,7 @@ def decode_messages(
         groups = _summarize(rows)
     events = _list_events(groups)
     warnings = _count_warnings(groups, TableChoice(settings.get("table", "")))
+    hazards = _take_hazards(warnings)
     if warnings.pop(changes.REKEYED, 0):
         events.add(changes.REKEYED)
     if warnings.pop(changes.INSERTED, 0):
@@ -144,6 +148,7 @@ def decode_messages(
         rows.drop("notices", "position"),
         repeatable=True,
         warnings=warnings,
+        hazards=hazards,
         events=frozenset(events if form.has_changes else ()),
         changes=_summarize_origins(groups, options) if form.has_changes else None,
     )
@@ -187,6 +192,17 @@ def _list_events(groups: Sequence[Row]) -> set[str]:
             if group["event"] in (CHANGE, DELETE):
                 events.add(changes.UNPOSITIONED if group["unpositioned"] else changes.POSITIONED)
     return events
+
+
+def _take_hazards(warnings: dict[str, int]) -> tuple[Hazard, ...]:
+    """Remove the warnings that `tag_hazard` has marked, and return them as hazards."""
+    hazards = []
+    for warning in list(warnings):
+        kind, _, text = warning.partition(HAZARD_SEPARATOR)
+        if kind in ALLOWABLE_HAZARDS:
+            count = format_count(warnings.pop(warning), "message")
+            hazards.append(Hazard(text, kind=kind, fix=f"This concerns {count}."))
+    return tuple(hazards)
 
 
 def _count_warnings(groups: Sequence[Row], choice: TableChoice) -> dict[str, int]:

@@ -8,10 +8,11 @@ from collections.abc import Callable
 from decimal import Decimal
 from typing import Any
 
-from lakelog.ingest.messages.options import DecodeOptions
+from lakelog.ingest.messages.options import DecodeOptions, tag_hazard
 from lakelog.ingest.values.converter import Converter, Converters, Field, Mismatch, format_json, parse_variant, require
 from lakelog.ingest.values.leading_zeros import WARNING as LEADING_ZEROS_WARNING
 from lakelog.ingest.values.scalars import from_micros, parse_text
+from lakelog.model.input_settings import DOUBTFUL_VALUE
 
 NANOSECOND_OPTION = "nanosecond.handling.mode"
 JSON_COLUMN = "io.debezium.data.Json"
@@ -140,7 +141,7 @@ class ColumnConverters(MessageConverters):
         """Warn of a number that no double is printed as. Without a schema, a decimal column can look like DOUBLE."""
         convert = super().build_float(field)
         warning = (
-            f"{field.path} has more digits than DOUBLE holds, and was rounded. If the source's column is a decimal,"
+            f"{field.path} has more digits than DOUBLE holds, and is rounded. If the source's column is a decimal,"
             " load it into a DECIMAL column."
         )
 
@@ -148,7 +149,7 @@ class ColumnConverters(MessageConverters):
             number = convert(value)
             if type(value) in (int, Decimal) and len(str(value)) > EXACT_DIGITS:
                 if value not in (Decimal(repr(number)), Decimal(f"{number:.17g}"), Decimal(number)):
-                    self.warn(warning)
+                    self.warn(tag_hazard(DOUBTFUL_VALUE, warning))
             return number
 
         return convert_double if field.data_type.typeName() == "double" and not field.schema else convert

@@ -109,8 +109,7 @@ def open_records(
     file_names.check_mapping(records.transform, options.mapping, result.rows.columns)
     origin = typed.table.origin
     if records.on_result is not None:
-        warnings = file_names.warn_of_function(records.transform, application.call_on_first)
-        origin = replace(origin, warnings={**origin.warnings, **warnings})
+        file_names.check_load(records.transform, application.call_on_first)
     rows = result.rows
     if origin.offsets:
         rows = positions.restore_messages(rows, typed.tombstones, key)

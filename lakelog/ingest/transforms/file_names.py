@@ -35,28 +35,19 @@ def check_mapping(transform: Transform, mapping: RowMapping, columns: Collection
             raise _reject_expression(transform, expression, METADATA, METADATA_FIELDS.get(paths[0][-1].lower(), "name"))
 
 
-def check_function(transform: Transform, plan: str, *, is_new_topic: bool) -> list[str]:
-    """Raise `InvalidRequest` if a new topic's function asks for a row's file, given the plan of its result.
-
-    Returns:
-        The warning that an existing topic gets instead, because it has been running and may not store that column.
-    """
-    if not reads_file_name(plan):
-        return []
-    advice = _advise(transform, "path")
-    if is_new_topic:
-        raise reject_result(transform, EMPTY_NAME, advice)
-    return [f"The transform {transform} {EMPTY_NAME} {advice}"]
+def check_function(transform: Transform, plan: str) -> None:
+    """Raise `InvalidRequest` if a function's result depends on a row's file, given the plan of that result."""
+    if reads_file_name(plan):
+        raise reject_result(transform, EMPTY_NAME, _advise(transform, "path"))
 
 
-def warn_of_function(transform: Transform, call: Callable[[], DataFrame]) -> dict[str, int]:
-    """Return the warning of `check_function` for a load.
+def check_load(transform: Transform, call: Callable[[], DataFrame]) -> None:
+    """Apply `check_function` to a load.
 
     Cost: the function's code is parsed. Only if that names the call does Spark plan the result of ``call``.
     """
-    if not mentions(transform, FILE_NAME_CALL):
-        return {}
-    return dict.fromkeys(check_function(transform, explain_frame(call()), is_new_topic=False), 0)
+    if mentions(transform, FILE_NAME_CALL):
+        check_function(transform, explain_frame(call()))
 
 
 def _reject_expression(transform: Transform, expression: str, used: str, field: str) -> InvalidConfig:

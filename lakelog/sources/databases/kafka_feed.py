@@ -83,7 +83,7 @@ class KafkaFeed(Feed[KafkaDemand]):
         self._ends = {(topic, index): end for topic, offsets in ends.items() for index, end in offsets.items()}
         self._add_partitions(ends)
         self._require_same_topics()
-        self._warn_of_lost_tombstones()
+        self._report_lost_tombstones()
         # The ranges of the current chunk, and the log start of the partitions that have lost wanted messages.
         self._spans: Spans = {}
         self._floors: dict[Partition, int] = {}
@@ -123,17 +123,28 @@ class KafkaFeed(Feed[KafkaDemand]):
                     name="SOURCE_REPLACED",
                 )
 
-    def _warn_of_lost_tombstones(self) -> None:
-        """Warn if compaction may have removed deletes that were not scanned. Only the database can tell which."""
+    def _report_lost_tombstones(self) -> None:
+        """Stop if compaction may have removed deletes that were not scanned. Only the database can tell which."""
         scanned = {partition: state for partition in self._ends if (state := self._get(partition))["last"]}
         spans = {partition: (state["end"], self._ends[partition]) for partition, state in scanned.items()}
         unread = {partition: (first, end) for partition, (first, end) in spans.items() if first < end}
         since = {partition: state["last"][1] for partition, state in scanned.items()}
-        if risky := kafka_compaction.find_risky_topics(self._spark, self._connection, unread, since):
-            self._warn(
-                f"{self._source}: Kafka may have removed deletes from {', '.join(risky)} before they were loaded"
-                f" (delete.retention.ms). Delete such rows with {compare_hint(None, 'repair')}, and run more often."
+        risky = kafka_compaction.find_risky_topics(self._spark, self._connection, unread, since)
+        if not risky:
+            return
+        loss = (
+            f"{self._source}: Kafka may have removed deletes from {', '.join(risky)} before they were loaded"
+            " (delete.retention.ms)."
+        )
+        remedy = f"delete such rows with {compare_hint(None, 'repair')}, and run more often."
+        # Without the broker's settings, the topic may not be compacted, and the gaps may be transaction markers.
+        if not self._accepts_loss and any(item is not kafka_compaction.UNKNOWN_CLEANUP for item in risky.values()):
+            raise Refused(
+                loss,
+                fix=f"To continue, set fail_on_data_loss = false on the database. Then {remedy}",
+                name="SOURCE_TRUNCATED",
             )
+        self._warn(f"{loss} Now {remedy}")
 
     @property
     def has_unscanned(self) -> bool:

@@ -90,7 +90,7 @@ def test_dump_in_parts_and_the_empty_name_of_a_file(lake, tmp_path):
     assert seen == {("2020-01-05/*", f"{tmp_path}/in/2020-01-05/*", sent)}
     assert (batch["rows_in"], batch["rows_out"], orders.warnings) == (2, 2, "")
 
-    # A topic that has been running is only warned, but nothing stores '' through select.
+    # Nothing stores '', neither through select nor through the function.
     send("2020-01-06")
     orders.source["select"] = "id, input_file_name() AS file"
     with pytest.raises(InvalidConfig, match="whose rows have no file"):
@@ -98,8 +98,9 @@ def test_dump_in_parts_and_the_empty_name_of_a_file(lake, tmp_path):
     assert orders.read() == [(1, "2020-01-05/*"), (2, "2020-01-05/*")]
     del orders.source["select"]
     asks_spark = True
-    orders.run()
-    assert "calls input_file_name(), which is empty here" in orders.warnings
+    with pytest.raises(InvalidRequest, match=r"calls input_file_name\(\), which is empty here"):
+        orders.run()
+    assert orders.read() == [(1, "2020-01-05/*"), (2, "2020-01-05/*")]
     with pytest.raises(InvalidRequest, match=r"which is empty here.*F.lit\(delivery.path\)"):
         lake.init("other", tmp_path / "in", transform=clean, key_columns="id", sync=True, recursive=True)
 

@@ -14,7 +14,7 @@ from decimal import Decimal
 from typing import Any
 
 from lakelog.ingest.messages.debezium.options import DebeziumOptions
-from lakelog.ingest.messages.options import DecodeOptions
+from lakelog.ingest.messages.options import DecodeOptions, tag_hazard
 from lakelog.ingest.messages.values import (
     OUT_OF_RANGE,
     TOO_PRECISE,
@@ -27,6 +27,7 @@ from lakelog.ingest.messages.values import (
 from lakelog.ingest.values.converter import LOCAL_EPOCH, Converter, Converters, Field, Mismatch, Schema
 from lakelog.ingest.values.scalars import INTEGER_LIMITS, MICROS_PER_DAY, MICROSECOND, build_exact_context
 from lakelog.model.changes import UNAVAILABLE_REMEDY
+from lakelog.model.input_settings import DOUBTFUL_VALUE
 
 DECIMAL = "org.apache.kafka.connect.data.Decimal"
 VARIABLE_DECIMAL = "io.debezium.data.VariableScaleDecimal"
@@ -149,7 +150,7 @@ class DebeziumConverters(ColumnConverters):
             mode = "precise" if field.schema.get("name") == DECIMAL else "string"
             scale = read_scale(field.schema)
         ambiguous = (
-            f"{field.path} has text that is valid both as a number and as base64, and was read as a number. Set the"
+            f"{field.path} has text that is valid both as a number and as base64, and is read as a number. Set the"
             " decode option decimal.handling.mode to the connector's value: precise (Debezium's default) or string."
         )
 
@@ -168,7 +169,7 @@ class DebeziumConverters(ColumnConverters):
                 return convert(value)
             is_number = NUMBER.fullmatch(value)
             if is_number and decode_base64(value):
-                self.warn(ambiguous)
+                self.warn(tag_hazard(DOUBTFUL_VALUE, ambiguous))
             number = value if is_number else decode_decimal(value, scale)
             try:
                 return convert(number)
@@ -245,7 +246,8 @@ class DebeziumConverters(ColumnConverters):
             data = None if field.schema else decode_base64(text)
             if text and (data is None or HEX.fullmatch(text)):
                 reading = "UTF-8 text" if data is None else "base64"
-                self.warn(f"{field.path} has an ambiguous encoding and was read as {reading}. {advice}")
+                doubt = f"{field.path} has an ambiguous encoding and is read as {reading}. {advice}"
+                self.warn(tag_hazard(DOUBTFUL_VALUE, doubt))
             return text.encode() if data is None else data
 
         def convert_binary(value: Any) -> Any:
