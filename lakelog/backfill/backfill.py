@@ -55,6 +55,8 @@ def backfill_topic(
         )
     if not lake.is_lake() and not options.dry_run and find_orphans(lake, name):
         lake.table.create()
+    if name in settings.foreign:
+        raise settings.foreign[name]
     table_properties.require_writable(lake.root, lake.table.require_lake())
     # The lock excludes a second backfill of the topic, and no other writer.
     lock = table_lock(lake.spark, TableRef.of(lake.root, name, "backfill"))

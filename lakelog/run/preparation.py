@@ -144,6 +144,9 @@ def prepare_run(
         for warning in settings.check_configured_topics(engines.cheapest):
             warn(warning)
 
+    declared = settings
+    for plan in plans:
+        declared = replace(declared, topics={**declared.topics, **plan.declare_settings()})
     # A topic that is named alone runs whatever the state of its lookups.
     after = settings.after if options.topic is None else {}
 
@@ -153,7 +156,7 @@ def prepare_run(
         context = topic._context
         if context.pause is None:
             require_upstream(settings, topic.name, lambda name: engines.open_topic(name)._context)
-        for warning in require_applied(settings, context, engines.start_spark):
+        for warning in require_applied(declared, context, engines.start_spark):
             with engines.starting:
                 warn(warning)
 

@@ -140,7 +140,8 @@ def list_changes_of_removed(context: TopicContext, sources: Sequence[Source]) ->
         if identity not in declared:
             for definition in definitions.get(identity, unmapped):
                 differences = [_compare(identity, definition["options"], options) for options in current]
-                changes += min(differences, key=len, default=[])
+                if differences:
+                    changes.extend(sorted(differences, key=len)[0])
     return changes
 
 

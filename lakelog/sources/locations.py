@@ -10,8 +10,9 @@ from typing import Any
 
 from lakelog.errors import NOTHING_WRITTEN, InvalidRequest
 from lakelog.ingest.files.delta import is_local_table
+from lakelog.model.environment import expand
 from lakelog.model.hints import name_option, spell_option
-from lakelog.model.names import to_local_path
+from lakelog.model.names import resolve_folder, to_local_path
 from lakelog.sources.configured import COMMON_SETTINGS
 from lakelog.sources.files.directory import DirectorySource
 from lakelog.sources.kafka.source import parse_uri
@@ -23,6 +24,12 @@ TABLE_OPTIONS = TableSource.SETTINGS.keys() - DirectorySource.SETTINGS.keys()
 
 def describe_source(location: str, options: Mapping[str, Any], folder: Path | None) -> dict[str, Any]:
     """Return a source's table for a lakelog.toml in ``folder``, if any. A directory below that stays relative."""
+    if (expanded := expand(location, "The source")) != location and not expanded.startswith("kafka:"):
+        # The file keeps the reference, and resolves a relative value against its own directory.
+        place = expanded if CATALOG_NAME.fullmatch(expanded) else resolve_folder(expanded, folder or "")
+        kind = next(iter(describe_source(place, options, None)))
+        return {kind: location, **options}
+    location = expanded
     if location.startswith("kafka:"):
         source = parse_uri(location)
         return {"kafka": source.topic, "bootstrap_servers": source.bootstrap_servers, **options}

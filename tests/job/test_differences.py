@@ -1,6 +1,7 @@
 """A run stops if lakelog.toml and the lake differ, and ``apply --dry-run`` says so beforehand."""
 
 import json
+import random
 from pathlib import Path
 from types import SimpleNamespace
 
@@ -15,6 +16,7 @@ from lakelog.model.records import Types, parse_declared_type
 from lakelog.model.type_text import list_leaves, parse_leaves
 from lakelog.project.differences import TUNING, has_declared_types, require_applied
 from lakelog.project.settings import load
+from tests.sources.databases.workloads import change
 
 
 def build_struct(**fields):
@@ -48,6 +50,28 @@ TYPES = Types(
 def test_only_what_input_added_or_widened_is_no_difference(key, value, is_same):
     settings = config.TopicConfig({"inferred.columns": "*,-qty"})
     assert has_declared_types(TopicDeclaration(key, value), TYPES, settings) == is_same
+
+
+def test_generated_types_are_read_back():
+    generator = random.Random(0)
+
+    def generate(depth):
+        """Return a type as a user may write it, and as Delta stores it."""
+        kind = generator.choice(["atom", "array", "map", "struct"] if depth else ["atom"])
+        if kind == "atom":
+            return generator.choice([("Long", "long"), ("int", "integer"), ("NUMERIC( 9 )", "decimal(9,0)")])
+        text, stored = generate(depth - 1)
+        if kind == "array":
+            return f"array <{text}>", {"type": "array", "elementType": stored}
+        if kind == "map":
+            return f"MAP<string,{text}>", {"type": "map", "keyType": "string", "valueType": stored}
+        name = generator.choice(["comment", "map", "a.b", "not"])
+        fields = [{"name": name, "type": stored}, {"name": "x", "type": "date"}]
+        return f"STRUCT<`{name}`: {text} COMMENT '>,', x DATE>", {"type": "struct", "fields": fields}
+
+    for _ in range(200):
+        text, stored = generate(4)
+        assert parse_leaves(f"v {text}") == list_leaves(build_struct(v=stored)), text
 
 
 def test_database_may_have_widened_any_column():
@@ -166,3 +190,39 @@ def test_plan_says_what_a_run_would_do(spark, cli, tmp_path, monkeypatch):
     for command in ("run large", "apply large --dry-run"):
         result = cli(f"--root ./production {command}")
         assert (result.code, 'write topic = "orders"' in result.err) == (2, True), result
+
+
+@pytest.mark.long
+def test_plan_accepts_each_kind_of_file_and_a_replica_follows_its_settings(spark, cli, tmp_path, monkeypatch):
+    monkeypatch.chdir(tmp_path)
+    files = {
+        "json/1.ndjson": '{"id": 1, "item": {"name": "a"}, "op": "I"}',
+        "dumps/1.csv": "id,title\n1,a",
+        "partial/1.ndjson": '{"id": 1}',
+        "events/1.ndjson": json.dumps(change("vans", "c", 1, "a", 1)),
+    }
+    for name, text in files.items():
+        Path(name).parent.mkdir()
+        Path(name).write_text(f"{text}\n")
+    Path("empty").mkdir()
+    sources = {
+        "json": """select = "id, item.name AS name", delete_when = "op = 'D'\"""",
+        "dumps": "sync = true",
+        "partial": "partial = true",
+        "events": 'decode = "debezium"',
+        "empty": 'where = "later > 0"',
+    }
+    text = 'root = "./lake"\n[defaults.settings]\ncolumn.aliases = "title=name"\nunknown.columns = "add"\n'
+    for name, options in sources.items():
+        text += f'[topics.{name}]\nkey = "id INT"\nvalue = "name STRING"\n'
+        text += f'sources = [{{directory = "./{name}", {options}}}]\n'
+    Path("lakelog.toml").write_text(text)
+    result = cli("apply --dry-run")
+    assert (result.code, result.out.count("would create"), result.err.count("has no rows to try")) == (0, 5, 1), result
+
+    database = 'root = "./lake"\n[databases.depot]\ndirectory = "./events"\ndecode = "debezium"\n'
+    Path("lakelog.toml").write_text(database)
+    assert (result := cli("run --all")).code == 0, result
+    Path("lakelog.toml").write_text(f'{database}settings.publish.exclude.columns = "name"\n')
+    result = cli("run --all")
+    assert (result.code, 'publish.exclude.columns is "" in the lake' in result.err) == (2, True), result

@@ -10,6 +10,7 @@ from lakelog.project.settings import load
 from lakelog.sources import loaded_with
 from lakelog.sources.checkouts import keep_identities
 from lakelog.sources.configured import parse_source
+from lakelog.sources.locations import describe_source
 from lakelog.storage.deltars import stores
 
 
@@ -61,6 +62,13 @@ def test_unset_variable_is_an_error(read, monkeypatch, text, place):
 
 def test_overridden_root_needs_no_variable(read):
     assert read('root = "env:UNSET"', root="main.lake").root == "main.lake"
+
+
+def test_init_keeps_the_reference(monkeypatch, tmp_path):
+    monkeypatch.setenv("IN", "./in")
+    monkeypatch.setenv("RAW", "main.raw")
+    assert describe_source("env:IN/a", {}, tmp_path) == {"directory": "env:IN/a"}
+    assert describe_source("env:RAW.a", {}, tmp_path) == {"table": "env:RAW.a"}
 
 
 def test_spark_and_delta_rs_get_the_values_of_references(read, monkeypatch, tmp_path):

@@ -200,6 +200,13 @@ class DatabasePlan:
             f" {self.database.format_section(table)}.",
         )
 
+    def declare_settings(self) -> dict[str, TopicDeclaration]:
+        """Return the settings that the file itself gives each topic, without those that any replica starts with."""
+        return {
+            name: TopicDeclaration(settings={**self._defaults, **self.database.resolve(table)["settings"]})
+            for table, name in self.topics.items()
+        }
+
     def build_report(self) -> DatabaseReport:
         """Report the plan."""
         return DatabaseReport(
