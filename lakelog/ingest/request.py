@@ -41,6 +41,8 @@ CHANGED_AT = "changed_at"
 FILE_NOTES = "warning_file"
 # The warning column for a row that ``delete_when`` probably misjudges. This is a hazard.
 DOUBTFUL_DELETE = "warning_doubtful_delete"
+# The warning column for a CSV row with a value that an option would read otherwise. This is a hazard too.
+DOUBTFUL_TEXT = "warning_doubtful_text"
 # The warning column for a number with leading zeros. Some exports pad all numbers, so only a column whose type was
 # inferred makes it a hazard. For that check, the second column lists the row's numbers: a folded ``name`` and ``text``.
 LEADING_ZEROS = "warning_leading_zeros"
@@ -77,6 +79,7 @@ class Request:
         find_unused_columns: Returns those of some value columns that an input may lack without a hazard.
         is_whole_dump: The rows are all the differences between a dump and the whole table.
         is_unordered: The order of the rows within each ``src`` means nothing, as in a version of a table.
+        reads_deletes: A condition or a preset has marked the deletes.
         dropped_rows: How many rows fewer a transform has returned than it was given.
     """
 
@@ -104,6 +107,7 @@ class Request:
     find_unused_columns: Callable[[list[str]], list[str]] = lambda names: []
     is_whole_dump: bool = False
     is_unordered: bool = False
+    reads_deletes: bool = False
     dropped_rows: int = 0
 
 

@@ -27,6 +27,16 @@ class ChangeFeed(NamedTuple):
 FEEDS = (
     # Delta's change data feed
     ChangeFeed("_change_type", delete="delete", old_row="update_preimage", position=("_commit_version",)),
+    # Iceberg's changelog view
+    ChangeFeed("_change_type", delete="DELETE", old_row="update_before", position=("_change_ordinal",)),
+    # BigQuery's CHANGES
+    ChangeFeed(
+        "_change_type",
+        delete="DELETE",
+        old_row="delete",
+        update_flag="_change_is_for_update",
+        position=("_change_timestamp",),
+    ),
     # SQL Server's change data capture
     ChangeFeed("__$operation", delete="1", old_row="3", position=("__$start_lsn", "__$seqval")),
     # A Snowflake stream
@@ -35,6 +45,7 @@ FEEDS = (
 
 
 def find_feed(names: Iterable[str]) -> ChangeFeed | None:
-    """Return the feed whose column of operations is among some columns."""
+    """Return the feed whose column of operations is among some columns. Their position tells similar ones apart."""
     present = set(map(str.lower, names))
-    return next((feed for feed in FEEDS if feed.column in present), None)
+    feeds = [feed for feed in FEEDS if feed.column in present]
+    return max(feeds, key=lambda feed: present.issuperset(feed.position), default=None)

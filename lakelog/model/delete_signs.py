@@ -13,7 +13,7 @@ from lakelog.model.proposals import INTEGER_TYPES, TIME_TYPES, Rows, is_loader_c
 # The patterns match names in the form of `split_words`.
 OPERATION_NAME = re.compile(
     r"((cdc|change|sys_change|dml|row|record|header_change)_)?(op|oper|operation|action)(_type|_code|_flag)?"
-    r"|(change|dml)_type|row_kind"
+    r"|change_type|(.*_)?(change_?mode|change_operation|dml_?type|cdc_(type|flag|operation))|row_?kind"
 )
 DELETED_NAME = re.compile(
     r"(?P<subject>.*_)?(deleted|removed|(?<=is_)delete|^delete|^deletion)"
@@ -99,7 +99,9 @@ def list_delete_words(name: str, condition: str = "") -> list[str]:
         return list(DELETE_WORDS)
     if is_deleted_name(name):
         return list(TRUE_WORDS)
-    return [word for word in DELETE_WORDS if f"'{word}'" in condition.lower().replace('"', "'")]
+    listed = [word for word in DELETE_WORDS if f"'{word}'" in condition.lower().replace('"', "'")]
+    # This word may have been guessed from the word for an insert.
+    return [*listed, "remove"] if "delete" in listed else listed
 
 
 def is_deleted_name(name: str, topic: str = "") -> bool:
@@ -129,7 +131,7 @@ def _list_texts(marker: DeleteMarker, rows: Rows) -> list[str]:
 
 
 def _read_operations(marker: DeleteMarker, rows: Rows) -> DeleteMarker | None:
-    """Read a column of operations. Without a fitting name, it needs a delete and no word that is not an operation."""
+    """Read a column of operations. Without a fitting name, all its words must be operations, and more than a letter."""
     texts = [text for text in _list_texts(marker, rows) if text]
     deletes = [text for text in texts if text.lower() in DELETE_WORDS]
     if feed := find_feed([marker.column]):
@@ -137,8 +139,7 @@ def _read_operations(marker: DeleteMarker, rows: Rows) -> DeleteMarker | None:
     unknown = [text for text in texts if text.lower() not in (*DELETE_WORDS, *INSERT_WORDS, *UPDATE_WORDS)]
     if not OPERATION_NAME.fullmatch(split_words(marker.column)):
         has_changes = any(text.lower() in ("i", "u", "insert", "update", "upsert") for text in texts)
-        has_both = len(texts) > 1 and not deletes
-        if unknown or not has_changes or not (deletes or has_both):
+        if unknown or not has_changes or all(len(text) == 1 for text in texts) and len(texts) == 1:
             return None
     words = deletes or _guess_delete_word(texts)
     if not words:

@@ -12,7 +12,7 @@ KEY_NAME = re.compile(r"(.*_)?(id|uuid|guid|key|sku|code|no|nr|number)")
 TIME_TYPES = ("timestamp", "date")
 INTEGER_TYPES = ("bigint", "int", "smallint", "tinyint")
 KEY_TYPES = (*INTEGER_TYPES, "string", "decimal")
-CHANGED = "(updated?|modified|modification|changed|commit)"
+CHANGED = "(updated?|modified|modification|changed?|commit)"
 VERSION = "(version|revision|rev|seq|sequence|lsn|scn)(_(no|num|number))?"
 # The pattern, the types, and whether the name speaks of the row itself. password_changed_at does not.
 ORDER_NAMES = (

@@ -82,7 +82,7 @@ def describe_outcome(
     unapplied = [name for name in ("where", "sync", "preset") if source.get(name)]
     if condition and not applied:
         unapplied.insert(0, "delete_when")
-    feed = find_feed(marker.column for marker in applied)
+    feed = find_feed(unmapped.schema.names) if find_feed(marker.column for marker in applied) else None
     changes: dict[tuple[str, ...], list[tuple[Row, bool]]] = {}
     for row, original in zip(sample.rows, unmapped.rows, strict=True):
         if feed is None or not _is_old_row(feed, original):

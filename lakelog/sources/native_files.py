@@ -16,6 +16,7 @@ from lakelog.errors import LakelogError
 from lakelog.ingest.columns import list_names
 from lakelog.ingest.inputs.opening import list_paths
 from lakelog.ingest.inputs.tabular import CORRUPT
+from lakelog.ingest.staging.ignored_deletes import list_marker_columns
 from lakelog.ingest.staging.native import MAX_BYTES, MAX_RECORDS
 from lakelog.log.append import AppendOptions
 from lakelog.log.ledger import SourceToken
@@ -67,6 +68,9 @@ def append_parquet(topic: Topic, records: Any, token: SourceToken, epoch: int) -
     spark = topic.log.spark
     locations = list_paths(records)
     if not locations or not all(location.endswith(".parquet") for location in locations):
+        return None
+    if list_marker_columns(topic.types.value):
+        # Only Spark checks such columns for deletes.
         return None
     paths = locations
     if connect(spark, locations[0]) is None:

@@ -135,11 +135,12 @@ def test_doubtful_input_is_reported(spark, cli):
     Path("in/old").mkdir()
     lines = b'product_id,stock,sold_on,weight,updated_at,op\n3,\\N,,"19,90",2026-05-07T10:00:00Z,d\n'
     Path("in/2.csv.gz").write_bytes(gzip.compress(lines))
+    assert "--decimal-comma ('19,90' is 19.90; leaves text in unit_price)" in cli(f"{INIT} --dry-run").err
+    Path("in/2.csv.gz").write_bytes(gzip.compress(lines.replace(b"19,90", b"19.90")))
     warnings = succeed(cli, f"{INIT} --dry-run").err
     assert "subdirectories, such as old" in warnings
-    assert "No row has a value for sold_on" in warnings
-    assert "\\N is loaded as text in stock" in warnings
-    assert "--decimal-comma ('19,90' is 19.90; leaves text in unit_price)" in warnings
+    assert "No row has a value for stock, sold_on" in warnings
+    assert "Using --null '\\N'" in warnings
     assert "seems to mark deletes with op IN ('D', 'd')" in warnings
     assert "seems" not in succeed(cli, INIT.replace("op =", "upper(op) =") + " --dry-run").err
 

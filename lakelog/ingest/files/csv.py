@@ -190,10 +190,7 @@ def list_null_markers(settings: CsvSettings) -> Sequence[str]:
 
 def list_null_doubts(settings: CsvSettings) -> Sequence[str]:
     """List the texts that probably mean NULL, although the source does not say so."""
-    if settings.null is not None:
-        return ()
-    # Snowflake escapes the backslash of its \N.
-    return (ESCAPED_NULL,) if settings.escapes == BACKSLASH else NULL_TEXTS
+    return NULL_TEXTS if settings.null is None else ()
 
 
 def list_signs(layout: CsvLayout, settings: CsvSettings) -> list[str]:
@@ -214,6 +211,7 @@ def find_doubt(values: Sequence[str | None], raw: str, layout: CsvLayout, settin
         if not value:
             continue
         if value in null_texts:
+            # Snowflake escapes the backslash of its \N.
             doubt = value.replace("\\", "\\\\") if layout.escapes == BACKSLASH else value
         elif layout.escapes is None and "\\" in value and dialects.looks_escaped(value, layout.delimiter):
             doubt = ESCAPES

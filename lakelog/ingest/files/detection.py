@@ -188,7 +188,7 @@ def detect_csv_layout(sample: bytes, complete: bool, path: str, settings: CsvSet
         HeaderError: The header is unreadable, ambiguous or too large.
     """
     csv.field_size_limit(2**31 - 1)
-    encoding = json.detect_encoding(sample)
+    encoding: str = json.detect_encoding(sample)
     if settings.encoding and encoding not in MARKED_ENCODINGS:
         encoding = settings.encoding
     encoding = encoding.removesuffix("-sig")

@@ -14,6 +14,7 @@ from lakelog.ingest.columns import build_names_sql, fold_name, match_names
 from lakelog.ingest.files.csv import OTHER_WIDTH
 from lakelog.ingest.files.detection import DMS_OPERATION
 from lakelog.ingest.inputs import flagged, nested
+from lakelog.ingest.inputs.feed_rows import drop_outdated_rows
 from lakelog.ingest.inputs.flagged import OwnFlag
 from lakelog.ingest.inputs.flattening import decode_records, expand_structs, flatten_records, infer_input
 from lakelog.ingest.inputs.json_lines import JsonLines
@@ -40,8 +41,9 @@ from lakelog.ingest.messages.text_keys import OTHER_KEY_WARNING, decode_text_key
 from lakelog.ingest.options import ValueFormats
 from lakelog.ingest.request import DOUBTFUL_DELETE, RecordSource
 from lakelog.ingest.values.conversion import convert_column
+from lakelog.model.change_feeds import find_feed
 from lakelog.model.changes import UNAVAILABLE
-from lakelog.model.delete_signs import list_delete_words
+from lakelog.model.delete_signs import NO_TIME, is_deleted_name, is_deletion_time, list_delete_words, quote_column
 from lakelog.model.mapping import (
     DMS,
     DMS_FULL_LOAD,
@@ -98,7 +100,8 @@ def apply_mapping(
     table = _select_columns(table, mapping, hidden, targets)
     table = expand_structs(table, tuple(side for side in ("key", "value") if side not in targets))
     # An expression may be nondeterministic, so the rows have to be evaluated exactly once.
-    return replace(table, origin=replace(table.origin, repeatable=False), mapped=True)
+    origin = replace(table.origin, repeatable=False, reads_deletes=bool(mapping.delete_when or mapping.preset))
+    return replace(table, origin=origin, mapped=True)
 
 
 def parse_known_columns(source: TabularInput | RecordSource, mapping: RowMapping, types: Types) -> DataFrame:
@@ -195,6 +198,9 @@ def _apply_conditions(
         table = _mark_doubtful_deletes(_mark_deletes(table, matches), mapping.delete_when, matches)
         if own_flag is not None:
             table = flagged.mark_rows(table, mapping, types, own_flag, is_deleted=_is_valid(table) & matches)
+        feed = find_feed(table.columns)
+        if feed and not probing and feed.column in map(str.lower, _find_columns(table, mapping.delete_when)):
+            table = drop_outdated_rows(table, feed, _find_keys(table, mapping, types))
     if ABSENT in table.rows.columns and (table.origin.partial or UNAVAILABLE in table.origin.events):
         table = _reject_absent_operands(table, mapping)
     if mapping.where and not is_filtered:
@@ -243,6 +249,15 @@ def _summarize(error: Exception) -> str:
 def _find_columns(table: TabularInput, *expressions: str | None) -> set[str]:
     names = {path[0].lower() for path in find_references(*expressions)}
     return {name for name in table.columns if name.lower() in names}
+
+
+def _find_keys(table: TabularInput, mapping: RowMapping, types: Types) -> list[str]:
+    """List the input's key columns, or none if the mapping computes one."""
+    fields = list(flatten_type("key", types.key))
+    spellings = {fold_name(name): name for name in table.columns}
+    traced = mapping.trace_columns({name: name for name in fields})
+    keys = {field: spellings[fold_name(name)] for name, field in traced.items() if fold_name(name) in spellings}
+    return list(keys.values()) if len(keys) == len(fields) else []
 
 
 def _find_operands(table: TabularInput, mapping: RowMapping, expression: str) -> dict[str, str]:
@@ -402,12 +417,13 @@ def _mark_whole_rows(
 
 
 def _mark_doubtful_deletes(table: TabularInput, condition: str, matches: Column) -> TabularInput:
-    """Warn where a condition on one text column misses another spelling of a delete, or matches an empty string."""
-    names = _find_columns(table, condition)
-    if len(names) != 1 or table.columns[min(names)].typeName() != "string":
+    """Mark the rows where a condition on one column misses a spelling of a delete, or takes a placeholder for one."""
+    operand = _find_only_operand(table, condition)
+    if operand is None:
         return table
-    (name,) = names
-    text = F.col(quote_identifier(name))
+    path, type_name = operand
+    name = ".".join(map(quote_column, path))
+    text = F.col(name).cast("string")
     is_delete = F.coalesce("_tombstone", F.lit(False))
     missed = F.concat(
         F.lit(f"Rows whose {name} is '"),
@@ -417,14 +433,40 @@ def _mark_doubtful_deletes(table: TabularInput, condition: str, matches: Column)
             " those rows again."
         ),
     )
-    warning = F.when(~is_delete & F.lower(F.trim(text)).isin(list_delete_words(name, condition)), missed)
-    if re.search(r"(?i)\bNOT\s+NULL\b|\bisnotnull\b", condition):
-        emptied = (
-            f"Rows whose {name} is an empty string are deleted, because delete_when is {condition}. To keep them, use"
-            f" {name} != ''."
+    is_time = is_deleted_name(path[-1]) and is_deletion_time(path[-1], type_name)
+    words = list_delete_words(path[-1], condition) if type_name == "string" and not is_time else []
+    warning = F.when(~is_delete & F.lower(F.trim(text)).isin(words), missed)
+    if is_time or re.search(r"(?i)\bNOT\s+NULL\b|\bisnotnull\b", condition):
+        emptied = F.concat(
+            F.lit(f"Rows whose {name} is '"),
+            text,
+            F.lit(
+                f"' look live, but are deleted, because delete_when is {condition}. To keep them, add AND {name} != '"
+            ),
+            F.replace(text, F.lit("\\"), F.lit("\\\\")),
+            F.lit("' to that condition."),
         )
-        warning = warning.when((text == "") & matches, emptied)
+        warning = warning.when(text.rlike(NO_TIME) & matches, emptied)
     return table.with_rows(table.rows.withColumn(EXTRA + DOUBTFUL_DELETE, F.when(_is_valid(table), warning)))
+
+
+def _find_only_operand(table: TabularInput, condition: str) -> tuple[list[str], str] | None:
+    """Return the path and the type of the column or field that a condition reads, unless there are several."""
+    columns = {name.lower(): name for name in table.columns}
+    paths = {tuple(map(str.lower, path)) for path in find_references(condition) if path[0].lower() in columns}
+    if len(paths) != 1:
+        return None
+    fields = table.columns
+    names = []
+    type_name = ""
+    for part in paths.pop():
+        name = next((name for name in fields if name.lower() == part), None)
+        if name is None:
+            return None
+        names.append(name)
+        type_name = fields[name].simpleString()
+        fields = flatten_type("", fields[name])
+    return None if "<" in type_name or type_name == "binary" else (names, type_name)
 
 
 def _apply_dms(table: TabularInput) -> TabularInput:

@@ -38,12 +38,14 @@ from lakelog.ingest.inputs.tabular import (
     flatten_types,
     get_column,
 )
+from lakelog.ingest.inputs.text_doubts import describe_doubt
 from lakelog.ingest.limits import MAX_RECORD_BYTES, check_schema
 from lakelog.ingest.messages.decoding import Decoding
 from lakelog.ingest.messages.kafka import KafkaRecords
 from lakelog.ingest.options import FILE_OPTIONS, CsvOptions, FileFormat, ValueFormats, format_option
-from lakelog.ingest.request import FILE_NOTES, LEADING_ZEROS, PADDED_NUMBERS, RecordSource, Request
+from lakelog.ingest.request import DOUBTFUL_TEXT, FILE_NOTES, LEADING_ZEROS, PADDED_NUMBERS, RecordSource, Request
 from lakelog.ingest.values import leading_zeros
+from lakelog.ingest.values.numbers import INTEGERS, has_separators
 from lakelog.ingest.values.texts import has_usual_spelling, is_number, is_parsed
 from lakelog.model.config import did_you_mean
 from lakelog.model.hazards import Hazard
@@ -73,7 +75,8 @@ class FileOptions(FileFormat):
 
     ``mapping`` is what will be applied to the rows. Its preset and the columns that it reads affect the reading.
     ``aliases`` are the topic's ``column.aliases``, which apply first. With ``is_sample``, the caller reads at most
-    the first rows, so large CSV files are not cut into pieces.
+    the first rows, so large CSV files are not cut into pieces. With ``drops_unknown``, the topic ignores the columns
+    that it lacks.
     """
 
     decode: str | Mapping[str, Any] | None = None
@@ -81,6 +84,7 @@ class FileOptions(FileFormat):
     mapping: RowMapping = field(default=RowMapping(), compare=False)
     aliases: Mapping[str, str] = field(default_factory=dict, compare=False)
     is_sample: bool = field(default=False, compare=False)
+    drops_unknown: bool = field(default=False, compare=False)
 
     @classmethod
     def of(
@@ -396,10 +400,29 @@ def _open_csv(
     targets = {
         source: name for source, name in fed.items() if has_usual_spelling(types[name].simpleString(), options.formats)
     }
+    referenced = {fold_name(path[0]) for path in find_references(*options.mapping.expressions)}
+
+    def find_texts(folded: Sequence[str]) -> list[int]:
+        """List the positions of the columns whose text reaches the topic as it is."""
+        adds_unknown = options.mapping.keeps_all_columns and not options.drops_unknown
+        positions = []
+        for index, name in enumerate(folded):
+            is_text = name in fed and types[fed[name]].typeName() == "string"
+            if is_text or (adds_unknown and name not in fed and name not in referenced):
+                positions.append(index)
+        return positions
+
     frame, layout, states = csv_files.read_csv(
-        spark, paths, settings, {source: types[targets[source]] for source in targets}, may_split=not options.is_sample
+        spark,
+        paths,
+        settings,
+        {source: types[targets[source]] for source in targets},
+        may_split=not options.is_sample,
+        find_texts=find_texts,
     )
     names = layout.names
+    may_group = layout.delimiter == ";" and not has_separators(options.formats)
+    integers = {}
     columns = set(frame.columns)
     parsed = {
         PARSED + targets[fold_name(name)]: F.expr(f"named_struct('text', c{index}, 'value', v{index})")
@@ -410,6 +433,8 @@ def _open_csv(
     for index, name in enumerate(names):
         target = fed.get(fold_name(name))
         type_name = "string" if target is None else types[target].simpleString()
+        if may_group and type_name in INTEGERS:
+            integers[index] = name
         # Some exports write NULL as "". The column value keeps it, because NULL there would delete the key.
         is_empty_null = is_parsed(type_name) and target != "value"
         texts[name] = F.expr(f"nullif(c{index}, '')" if is_empty_null else f"c{index}")
@@ -421,6 +446,7 @@ def _open_csv(
         F.col("rest").alias(REST),
         F.col("raw").alias(RAW),
         F.col("notes").alias(EXTRA + FILE_NOTES),
+        describe_doubt(names, integers).alias(EXTRA + DOUBTFUL_TEXT),
         *[text.alias(name) for name, text in texts.items()],
         *[column.alias(name) for name, column in parsed.items()],
     )

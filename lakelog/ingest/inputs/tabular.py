@@ -26,6 +26,7 @@ from lakelog.ingest.values.conversion import (
     convert_timestamp,
     is_cast_by_merge,
 )
+from lakelog.model.delete_signs import list_delete_words
 from lakelog.model.names import quote_identifier
 from lakelog.model.records import HEADERS, Types, build_not_null_sql, coalesce_problems
 from lakelog.model.spark_functions import F
@@ -59,8 +60,6 @@ ABSENT = f"{EXTRA}absent"
 PARSED = f"{INTERNAL}parsed_"
 # A column of the request: the source says that the key existed before, and would not report a change of the key.
 IS_UPDATE = "is_update"
-# Common names of a column that marks deletes.
-DELETE_FLAGS = ("op", "deleted", "is_deleted")
 
 
 @dataclass(frozen=True)
@@ -329,7 +328,7 @@ def validate_names(names: list[str], types: Types, *, flat: bool, ignore_unknown
         )
     elif unknown:
         remedy = None if flat else "Beside a column named key, other columns need a select mapping."
-        if flat and (flags := [name for name in unknown if name.lower().strip("_") in DELETE_FLAGS]):
+        if flat and (flags := [name for name in unknown if list_delete_words(name)]):
             remedy = (
                 f"If {flags[0]} marks deletes, use {choose_hint('delete_when=', '--delete-when')}, or the dms preset"
                 " for AWS DMS. Otherwise set unknown.columns=add or unknown.columns=ignore, which keep every row live."

@@ -10,16 +10,20 @@ from typing import TYPE_CHECKING
 
 from lakelog.ingest.columns import build_names_sql, list_names
 from lakelog.ingest.files.file_order import format_file_path
-from lakelog.ingest.inputs.tabular import DELETE_FLAGS, flatten_type
-from lakelog.ingest.request import DOUBTFUL_DELETE, LEADING_ZEROS, Request
+from lakelog.ingest.inputs.tabular import flatten_type
+from lakelog.ingest.request import DOUBTFUL_DELETE, DOUBTFUL_TEXT, LEADING_ZEROS, Request
+from lakelog.ingest.staging.ignored_deletes import describe_ignored_deletes
 from lakelog.ingest.staging.missing_columns import describe_missing, find_losses
 from lakelog.ingest.values.texts import is_number
 from lakelog.model.config import INFERRED
+from lakelog.model.delete_signs import list_delete_words
 from lakelog.model.hazards import Hazard, apply_policy, is_reported, locate_hazard
 from lakelog.model.hints import cli_hint, locate_source_option
 from lakelog.model.input_settings import (
+    AMBIGUOUS_TEXT,
     EMPTY_ORDER,
     HAZARD_POLICY,
+    IGNORED_DELETE,
     MISSED_DELETE,
     MISSING_COLUMNS,
     NEW_DELETE_FLAG,
@@ -37,6 +41,9 @@ if TYPE_CHECKING:
 # The prefix of the bitmasks of absent value fields. Bit 0 of each is set if the record has no value at all.
 MASK_PREFIX = "absent_mask_"
 FIELDS_PER_MASK = 62
+MARKED_ROW = "warning_marked_row"
+# The warning columns whose sentences are hazards, with their kinds.
+DOUBTS = {DOUBTFUL_DELETE: MISSED_DELETE, DOUBTFUL_TEXT: AMBIGUOUS_TEXT, MARKED_ROW: IGNORED_DELETE}
 
 
 def prepare_checks(log: TopicLog, request: Request) -> DataFrame:
@@ -45,8 +52,8 @@ def prepare_checks(log: TopicLog, request: Request) -> DataFrame:
     Absent fields become bitmasks, which are NULL for explicit deletes.
     """
     if log.config.text(HAZARD_POLICY) == "ignore":
-        return request.rows.drop(DOUBTFUL_DELETE, LEADING_ZEROS)
-    rows = request.rows if is_reported(log.config, MISSED_DELETE) else request.rows.drop(DOUBTFUL_DELETE)
+        return request.rows.drop(*DOUBTS, LEADING_ZEROS)
+    rows = _mark_doubts(log, request)
     if not request.all_columns_expected or request.partial or "absent" not in rows.columns:
         return rows
     names = list_names("value", log.types.value)
@@ -59,6 +66,20 @@ def prepare_checks(log: TopicLog, request: Request) -> DataFrame:
             f" ELSE {bits} & -2L | if(value IS NULL, 1L, 0L) END AS {MASK_PREFIX}{number}"
         )
     return rows.selectExpr("*", *masks)
+
+
+def _mark_doubts(log: TopicLog, request: Request) -> DataFrame:
+    """Return a request's rows with those of the `DOUBTS` that the topic reports and that would change a row."""
+    rows = request.rows
+    is_live = F.col("problem").isNull() & ~F.col("tombstone")
+    if DOUBTFUL_TEXT in rows.columns:
+        rows = rows.withColumn(DOUBTFUL_TEXT, F.when(is_live, F.col(DOUBTFUL_TEXT)))
+    # The copy of a database or of a Kafka topic has the rows of its original, whatever they say.
+    is_copy = request.changes is not None or request.mirrored is not None
+    if not (request.reads_deletes or is_copy) and (sentence := describe_ignored_deletes(log.types.value)) is not None:
+        rows = rows.withColumn(MARKED_ROW, F.when(is_live & F.col("src").isNotNull(), sentence))
+    unreported = [name for name, kind in DOUBTS.items() if not is_reported(log.config, kind)]
+    return rows.drop(*unreported) if unreported else rows
 
 
 def list_masks(rows: DataFrame) -> list[str]:
@@ -91,8 +112,10 @@ def check_hazards(
     if is_files:
         hazards |= dict.fromkeys(_describe_new_flags(request.new_columns), 0)
     for group in groups:
-        if sentence := group.asDict().get(DOUBTFUL_DELETE):
-            hazards[Hazard(sentence, kind=MISSED_DELETE)] = hazards.get(sentence, 0) + group["all"]
+        for name, kind in DOUBTS.items():
+            if sentence := group.asDict().get(name):
+                doubt = Hazard(sentence, kind=kind, file=format_file_path(group["src"] or "") if is_files else "")
+                hazards[doubt] = hazards.get(doubt, 0) + group["all"]
     for mask in dict.fromkeys(filter(None, masks.values())):
         sources = [source for source in masks if masks[source] == mask]
         file = format_file_path(sources[0] or "")
@@ -179,7 +202,7 @@ def _describe_new_flags(new_columns: Sequence[str]) -> list[Hazard]:
             fix=f"If it does, set {locate_source_option('delete_when')}. Otherwise {_advise_declaration([name])}",
         )
         for name in new_columns
-        if name.lower().strip("_") in DELETE_FLAGS
+        if list_delete_words(name)
     ]
 
 

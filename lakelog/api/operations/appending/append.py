@@ -238,7 +238,9 @@ def open_source(
     """Open an input under the topic's limit on the size of a record. ``types`` replace the topic's own."""
     types = types or context.types
     limit = compute_record_limit(context.config.number("max.message.bytes"))
-    files = replace(files, mapping=mapping, aliases=parse_aliases(context.config.text(ALIASES)))
+    drops_unknown = context.config.text("unknown.columns") == "ignore"
+    aliases = parse_aliases(context.config.text(ALIASES))
+    files = replace(files, mapping=mapping, aliases=aliases, drops_unknown=drops_unknown)
     replaces_merge = isinstance(source, Deliveries) and TAKEOVER in context.properties
     opened = open_records(
         context.spark, source, files, types, limit, context.rule.columns, casts_like_merge=replaces_merge
