@@ -113,7 +113,7 @@ class LakelogTable:
         """Create the topic and append its first records."""
         rule = {"compaction.strategy": "column", "compaction.strategy.column": "version"}
         lake = Lake(self.spark, str(self.folder))
-        lake.create_topic("t", key="STRING", value="payload STRING, version BIGINT", config=rule)
+        lake.create_topic("t", key="STRING", value="payload STRING, version BIGINT", settings=rule)
         return list(self.upsert(source))[:1]
 
     def upsert(self, source: Path) -> Steps:

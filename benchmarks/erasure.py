@@ -21,7 +21,7 @@ ROWS_PER_KEY = 100
 def create_lake(spark, root: Path, rows: int) -> None:
     """Create a published topic with one record for each key."""
     topic = Lake(spark, str(root)).create_topic(
-        "people", key="id BIGINT", value="email STRING, rev BIGINT", order_by="rev", config={"publish.table": True}
+        "people", key="id BIGINT", value="email STRING, rev BIGINT", order_by="rev", settings={"publish.table": True}
     )
     topic.append(spark.range(rows).selectExpr("id", "concat(md5(string(id)), '@example.com') AS email", "1L AS rev"))
     topic.merge()

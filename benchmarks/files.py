@@ -70,7 +70,7 @@ def measure_file(path: str, kinds: Collection[str], cores: int, checkout: Path |
                 raise SystemExit(f"{path}: the rows differ from those in {table}.")
 
         key, _, value = SCHEMA.partition(", ")
-        topic = Lake(spark, f"{work}/lake").create_topic("orders", key=key, value=value, config=CONFIG)
+        topic = Lake(spark, f"{work}/lake").create_topic("orders", key=key, value=value, settings=CONFIG)
         measure("append", lambda: topic.append(path))
         if "append" in kinds:
             reader = spark.read.format(path.rpartition(".")[2].removeprefix("nd")).schema(SCHEMA).option("header", True)

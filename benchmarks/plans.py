@@ -123,7 +123,7 @@ class Pair:
         value = "note STRING, amount BIGINT, version BIGINT"
         self.topics = {
             side.name: lake.create_topic(
-                side.name, key="id BIGINT", value=value, order_by="version", config=config | side.config
+                side.name, key="id BIGINT", value=value, order_by="version", settings=config | side.config
             )
             for side in sides
         }

@@ -26,7 +26,7 @@ def main(keys: int, work: Path | None) -> None:
     with tempfile.TemporaryDirectory(prefix="lakelog-bench-", dir=work) as temporary:
         root = Path(temporary) / "lake"
         topic = Lake(spark, root).create_topic(
-            "t", key="id BIGINT", value="payload STRING, n INT", config={"deletion.vectors": True}
+            "t", key="id BIGINT", value="payload STRING, n INT", settings={"deletion.vectors": True}
         )
 
         def measure(what: str, action: Callable[[], object], expected: object) -> None:

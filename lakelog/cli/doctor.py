@@ -411,7 +411,7 @@ def exercise_lake(spark: SparkSession, root: str) -> None:
 
     lake = BaseLake(spark, root)
     topic = lake.create_topic(
-        "orders", key="id BIGINT", value="name STRING, at TIMESTAMP", config={"compaction.strategy": "timestamp"}
+        "orders", key="id BIGINT", value="name STRING, at TIMESTAMP", settings={"compaction.strategy": "timestamp"}
     )
     topic.append([{"key": {"id": number}, "value": {"name": "a", "at": None}} for number in range(3)])
     topic.merge()

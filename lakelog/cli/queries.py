@@ -233,7 +233,7 @@ def explain(
     """
     source = call.lake([topic]).topic(topic)
     call.print_result(
-        source.explain(parse_key(key, source), config=parse_settings(rule, "--if")), reports.print_explained
+        source.explain(parse_key(key, source), settings=parse_settings(rule, "--if")), reports.print_explained
     )
 
 

@@ -52,7 +52,7 @@ def set_up(lake, folder):
     for rows in COMMITS:
         write(folder / "bronze", "id qty rev op", rows)
     write(folder / "theirs", "ID qty rev <note>", [(*row, "own") for row in THEIRS])
-    lake.create_topic("orders", key="id BIGINT", value="qty BIGINT, rev BIGINT", partitions=2, config=ORDERED)
+    lake.create_topic("orders", key="id BIGINT", value="qty BIGINT, rev BIGINT", partitions=2, settings=ORDERED)
     source = {"table": str(folder / "bronze"), "starting_version": 0, "delete_when": "op = 'D'"}
     return {"topics": {"orders": {"sources": [source]}}}
 
@@ -121,7 +121,7 @@ def test_command_job_and_bad_requests(lake, cli, capsys, tmp_path, monkeypatch):
 
 @pytest.mark.long
 def test_messages_count_by_time_after_compaction_and_an_erasure(lake, clock, tmp_path):
-    topic = lake.create_topic("t", key="id BIGINT", value="rev BIGINT", config=ORDERED)
+    topic = lake.create_topic("t", key="id BIGINT", value="rev BIGINT", settings=ORDERED)
     topic.append([{"id": key, "rev": 1} for key in range(1, 5)])
     # As from two Kafka partitions, the newest message comes first.
     messages = [{"id": key, "rev": 2, "_timestamp": clock.now + delay} for key, delay in ((1, 9), (2, 1), (3, 5))]
@@ -155,7 +155,7 @@ def test_without_an_ordering_column_only_the_rows_of_one_file_tie(lake, tmp_path
 
 @pytest.mark.long
 def test_a_skipped_insert_is_a_mistake_and_the_clock_is_not_compared(lake, tmp_path):
-    topic = lake.create_topic("t", key="id BIGINT", value="rev BIGINT, day STRING", config=ORDERED)
+    topic = lake.create_topic("t", key="id BIGINT", value="rev BIGINT, day STRING", settings=ORDERED)
     topic.append([{"id": 1, "rev": 1}])
     write(tmp_path / "bronze", "id rev", [(2, 1), (3, 1)])
     write(tmp_path / "theirs", "id rev day", [(3, 1, "then")])

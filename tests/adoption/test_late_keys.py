@@ -54,7 +54,7 @@ def test_an_import_keeps_the_adopted_version_and_the_comments(lake, spark, tmp_p
 
 def test_a_copy_keeps_the_adopted_version_under_another_name_and_a_wider_type(lake, spark, tmp_path):
     spark.createDataFrame([(1, 5)], "id INT, n INT").write.format("delta").save(str(tmp_path / "table"))
-    lake.adopt("t", tmp_path / "table", key_columns="id", order_by="n", config={"adopt.late.keys": "reject"})
+    lake.adopt("t", tmp_path / "table", key_columns="id", order_by="n", settings={"adopt.late.keys": "reject"})
     copy = lake.copy_topic("t", "copy", select="id, n AS revision", value="revision BIGINT")
     with pytest.raises(InvalidRecords, match="may have been deleted before the adoption"):
         copy.append([{"id": 2, "revision": 4}])

@@ -49,7 +49,7 @@ def test_wrong_argument_types_are_rejected(lake: Lake, tmp_path: Path) -> None:
             r"^partitions=1\.5: must be an integer from 1 to",
         ),
         (
-            lambda: untyped.create_topic("x", key="STRING", config=["a=b"]),
+            lambda: untyped.create_topic("x", key="STRING", settings=["a=b"]),
             InvalidConfig,
             r"^Settings must be a dict .*, not \['a=b'\]",
         ),
@@ -166,14 +166,6 @@ def test_wrong_argument_types_are_rejected(lake: Lake, tmp_path: Path) -> None:
 def test_orderability_ignores_field_names(lake: Lake) -> None:
     value = "named STRUCT<map_id: INT, variants: ARRAY<STRING>>, deep ARRAY<STRUCT<at: MAP<STRING, INT>>>"
     rule = {"compaction.strategy": "column", "compaction.strategy.column": "named"}
-    assert lake.create_topic("by_struct", key="STRING", value=value, config=rule).verify().problems == []
+    assert lake.create_topic("by_struct", key="STRING", value=value, settings=rule).verify().problems == []
     with pytest.raises(InvalidConfig, match=r"deep is array<struct<at:map<string,int>>>, which is not orderable"):
-        lake.create_topic("by_map", key="STRING", value=value, config={**rule, "compaction.strategy.column": "deep"})
-
-
-@pytest.mark.long
-def test_topic_settings_have_two_names(lake: Lake) -> None:
-    assert lake.create_topic("new", settings={"segment.ms": 1000}).config.number("segment.ms") == 1000
-    with pytest.raises(InvalidRequest, match="Both settings and config"):
-        lake.create_topic("both", settings={"segment.ms": 1000}, config={"retention.ms": 1000})
-    assert lake.topics() == ["new"]
+        lake.create_topic("by_map", key="STRING", value=value, settings={**rule, "compaction.strategy.column": "deep"})

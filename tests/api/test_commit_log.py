@@ -40,7 +40,7 @@ def test_truncated_position_keeps_failing(lake: Lake) -> None:
 @pytest.mark.long
 def test_expired_delete_is_not_skipped(lake: Lake, clock: Clock) -> None:
     topic = lake.create_topic(
-        "t", key="STRING", value="STRING", config={"min.cleanable.dirty.ratio": 0, "delete.retention.ms": DAY}
+        "t", key="STRING", value="STRING", settings={"min.cleanable.dirty.ratio": 0, "delete.retention.ms": DAY}
     )
     topic.append(make_records("k"))
     log = CommitLog(topic)

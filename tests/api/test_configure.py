@@ -67,7 +67,7 @@ def test_rule_change_needs_rebuild_unless_empty(lake: Lake) -> None:
 def test_rule_change_can_always_be_reverted(lake: Lake, monkeypatch: pytest.MonkeyPatch) -> None:
     """Reverting needs no rebuild, which is impossible here: the logs are cleaned between the check and the change."""
     for name in ("t", "u"):
-        topic = lake.create_topic(name, key="STRING", value="STRING", config={"min.cleanable.dirty.ratio": 0})
+        topic = lake.create_topic(name, key="STRING", value="STRING", settings={"min.cleanable.dirty.ratio": 0})
         topic.append([{"key": "a", "value": "1"}, {"key": "b", "value": "1"}, {"key": "a", "value": "2"}])
         topic.roll()
         topic.append([{"key": "c", "value": "1"}])
@@ -103,7 +103,7 @@ def test_rule_change_can_always_be_reverted(lake: Lake, monkeypatch: pytest.Monk
 
 @pytest.mark.long
 def test_lake_default_updates_table_properties(lake: Lake) -> None:
-    topic, own = lake.create_topic("t"), lake.create_topic("own", config={"snapshot.retention.ms": 3_600_000})
+    topic, own = lake.create_topic("t"), lake.create_topic("own", settings={"snapshot.retention.ms": 3_600_000})
     lake.configure({"snapshot.retention.ms": 90 * 86_400_000})
 
     def kept(one: Topic) -> str | None:
@@ -159,7 +159,7 @@ def test_first_log_defines_topic(lake: Lake) -> None:
     create.complete(topic.log, now=2)
     assert read_versions(lake.root, "t") == before
     # A rebuild adopts a latest table copied from another topic.
-    other = lake.create_topic("other", key="BINARY", value="n INT", config={"snapshot.retention.ms": 3600000})
+    other = lake.create_topic("other", key="BINARY", value="n INT", settings={"snapshot.retention.ms": 3600000})
     other.append([{"key": "not ours", "value": {"n": 1}}])
     other.merge()
     shutil.rmtree(topic.silver.path or "")
@@ -217,7 +217,7 @@ def test_delete_removes_partial_topics(lake: Lake) -> None:
     with pytest.raises(TopicNotFound):
         lake.delete_topic("t")
     with pytest.raises(InvalidConfig, match=r"snapshot\.retention\.ms"):
-        lake.create_topic("t", config={"snapshot.retention.ms": 2**63 - 1})
+        lake.create_topic("t", settings={"snapshot.retention.ms": 2**63 - 1})
     assert lake.create_topic("t").append([{"key": "a"}]).offsets == {0: (0, 1)}
 
 

@@ -58,7 +58,7 @@ def test_fields_may_share_internal_column_names(lake: Lake, tmp_path: Path) -> N
 def test_redacted_properties_are_read_unchanged(lake: Lake) -> None:
     """Spark redacts properties whose name or value contains words such as url or token."""
     settings = {"compaction.strategy": "header", "compaction.strategy.header": "token_seq"}
-    topic = lake.create_topic("url_tokens", key="hourly STRING", value="password STRING", config=settings)
+    topic = lake.create_topic("url_tokens", key="hourly STRING", value="password STRING", settings=settings)
     again = Lake(lake.spark, lake.root, clock=lake.clock).topic("url_tokens")
     assert (again.uuid, again.rule.header, str(again.types.key.simpleString())) == (
         topic.uuid,

@@ -43,7 +43,7 @@ def append(topic, rows):
 
 
 def create_tiers(lake, config=None):
-    topic = lake.create_topic("tiers", key="id BIGINT", value="tier STRING, rev INT", config=BY_REV | (config or {}))
+    topic = lake.create_topic("tiers", key="id BIGINT", value="tier STRING, rev INT", settings=BY_REV | (config or {}))
     append(topic, MERGED)
     topic.merge()
     append(topic, UNMERGED)
@@ -219,7 +219,7 @@ def test_every_key_type_and_nested_versions(lake, deletion_vectors, monkeypatch)
     keys = [first, second, {**second, "inside": None}, {**first, "tiny": 1}]
     value = "rev ARRAY<INT>, _is_current MAP<STRING, INT>"
     config = {**BY_REV, "deletion.vectors": deletion_vectors}
-    topic = lake.create_topic("typed", key=", ".join(fields), value=value, partitions=2, config=config)
+    topic = lake.create_topic("typed", key=", ".join(fields), value=value, partitions=2, settings=config)
     records = [{"key": key, "value": {"rev": [1, 1]}, "partition": 0} for key in keys]
     # A redelivery without a version, with its map in another order.
     records += [

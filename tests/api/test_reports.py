@@ -23,7 +23,7 @@ def read_feed(topic, *points):
 
 @pytest.mark.long
 def test_the_feed_of_an_import_and_of_a_restore_across_a_widened_ordering_column(lake, tmp_path):
-    topic = lake.create_topic("t", key="id INT", value="rev INT", config=BY_REV)
+    topic = lake.create_topic("t", key="id INT", value="rev INT", settings=BY_REV)
     topic.append([{"id": 1, "rev": 1}, {"id": 2, "rev": 1}, {"id": 4, "rev": 1, "_tombstone": True}])
     topic.snapshot("s")
     topic.export(str(tmp_path / "export"), "s")

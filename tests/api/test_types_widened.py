@@ -43,7 +43,7 @@ def read_live(topic: Topic, column: str = "v") -> dict[str, Any]:
     ],
 )
 def test_version_column_widens_with_its_field(lake: Lake, old: str, new: str, low: Any, high: Any) -> None:
-    topic = lake.create_topic("t", key="STRING", value=f"v {old}", config=BY_V)
+    topic = lake.create_topic("t", key="STRING", value=f"v {old}", settings=BY_V)
     topic.append([make_order("a", 1), make_order("b", 1)])
     topic.merge()
     topic.configure(value=f"v {new}")
@@ -96,7 +96,7 @@ def test_next_write_completes_interrupted_type_change(
         (configure.state, "complete_intent"),
     )
     for number, (module, name) in enumerate(places):
-        topic = lake.create_topic(f"t{number}", key="STRING", value="v INT", config=BY_V)
+        topic = lake.create_topic(f"t{number}", key="STRING", value="v INT", settings=BY_V)
         topic.append([make_order("a", 1)])
         topic.merge()
         with monkeypatch.context() as patch, pytest.raises(Cut):
@@ -115,7 +115,7 @@ def test_next_write_completes_interrupted_type_change(
 
 @pytest.mark.long
 def test_restored_latest_table_is_widened_again(lake: Lake) -> None:
-    topic = lake.create_topic("t", key="STRING", value="v INT", config=BY_V)
+    topic = lake.create_topic("t", key="STRING", value="v INT", settings=BY_V)
     topic.append([make_order("a", 1), make_order("b", 2)])
     before = topic.merge().version
     topic.configure(value="v BIGINT, note STRING")

@@ -45,7 +45,7 @@ def build_row(key, tier, rev=None):
 @pytest.mark.parametrize("config", [BY_REV, BY_HEADER], ids=["column", "header"])
 @pytest.mark.required
 def test_deletes_and_updates_without_a_version_keep_the_history(lake, config):
-    topic = lake.create_topic("t", key="id INT", value="tier STRING, rev INT", config=config)
+    topic = lake.create_topic("t", key="id INT", value="tier STRING, rev INT", settings=config)
     kept = [build_row(2, "x", 1), build_row(3, "y", 1)]
     Lake(lake.root).topic("t").append([build_row(1, "basic", 1), build_row(1, "gold", 5), build_row(4, "z", 2), *kept])
     assert topic.sync(kept).deleted == 2
@@ -65,7 +65,7 @@ def test_deletes_and_updates_without_a_version_keep_the_history(lake, config):
 @pytest.mark.long
 def test_an_update_inherits_several_ordering_columns_from_an_expired_delete(lake, clock):
     config = {**BY_REV, "compaction.strategy.column": "day,rev", "segment.ms": 1}
-    topic = lake.create_topic("t", key="id INT", value="tier STRING, day INT, rev INT", config=config)
+    topic = lake.create_topic("t", key="id INT", value="tier STRING, day INT, rev INT", settings=config)
     topic.append([{"id": 1, "tier": "gone", "day": 3, "rev": None, "_tombstone": True}])
     expire_tombstones(topic, clock)
     topic.append([{"id": 1, "tier": "back"}], partial=True)
@@ -83,7 +83,7 @@ def expire_tombstones(topic, clock):
 
 @pytest.mark.long
 def test_a_complete_dump_undoes_an_incomplete_one_under_timestamp_ordering(lake, clock):
-    topic = lake.create_topic("t", key="id INT", value="tier STRING", config=BY_TIME)
+    topic = lake.create_topic("t", key="id INT", value="tier STRING", settings=BY_TIME)
     rows = [{"id": key, "tier": "a", "_timestamp": NOON - 9 * DAY} for key in (1, 2, 3)]
     topic.sync(rows)
     topic.sync(rows[:2])
@@ -104,7 +104,7 @@ def test_an_unchanged_row_defeats_a_delayed_change(lake, config):
     def build(key, tier, version):
         return {"id": key, "tier": tier, "_timestamp": version, "_headers": [["seq", str(version)]]}
 
-    topic = lake.create_topic("t", key="id INT", value="tier STRING", config=config)
+    topic = lake.create_topic("t", key="id INT", value="tier STRING", settings=config)
     topic.append([build(1, "a", 1), build(2, "a", 1), build(3, "a", 1)])
     result = topic.sync([build(1, "a", 3), build(2, "a", 3), build(3, "a", 1)])
     assert (result.unchanged, result.updated, result.appended.records) == (3, 0, 2)
@@ -115,7 +115,7 @@ def test_an_unchanged_row_defeats_a_delayed_change(lake, config):
 
 @pytest.mark.long
 def test_undoing_the_delete_of_a_sync_is_a_hazard(lake):
-    topic = lake.create_topic("t", key="id INT", value="tier STRING, rev INT", config=BY_REV, partitions=2)
+    topic = lake.create_topic("t", key="id INT", value="tier STRING, rev INT", settings=BY_REV, partitions=2)
     native, rows = Lake(lake.root).topic("t"), [build_row(key, "a", 5) for key in range(6)]
     native.append(rows)
     topic.sync(rows[:3])
@@ -147,7 +147,7 @@ def test_a_restore_forgets_the_token_of_a_sync_without_differences(lake):
 
 @pytest.mark.long
 def test_a_requeued_update_does_not_bring_back_the_bad_load(lake):
-    topic = lake.create_topic("t", key="id INT", value="tier STRING, rev INT, email STRING", config=BY_HEADER)
+    topic = lake.create_topic("t", key="id INT", value="tier STRING, rev INT, email STRING", settings=BY_HEADER)
     topic.append([build_row(1, "free", 1), {**build_row(2, "free", 1), "email": "old"}])
     before = topic.merge().version
     topic.append([build_row(1, "WRONG", 99)])
@@ -165,7 +165,7 @@ def test_a_requeued_update_does_not_bring_back_the_bad_load(lake):
 def test_the_correction_of_a_partial_update_is_partial(lake, tmp_path):
     suites = write(tmp_path, "t", append=[row_rule("positive", "qty >= 0")])
     config = {"quality.suites": suites, "quality.on.failure": "quarantine"}
-    topic = lake.create_topic("t", key="id INT", value="name STRING, qty INT, note STRING", config=config)
+    topic = lake.create_topic("t", key="id INT", value="name STRING, qty INT, note STRING", settings=config)
     topic.append([{"id": key, "name": "bolt", "qty": 1} for key in (1, 2, 3, 4)])
     topic.append([{"id": 1, "qty": "seven"}], partial=True, token="unparsed")
     topic.append([{"id": 2, "qty": -2}], partial=True, ignore_nulls=True, token="nulls")

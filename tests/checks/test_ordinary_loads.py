@@ -43,7 +43,7 @@ def test_bulk_load_resumes_with_a_condition_kept_values_and_a_new_column(lake, s
         raise KeyboardInterrupt
 
     settings = {"keep.columns": "name", "unknown.columns": "add", "publish.table": True}
-    topic = lake.create_topic("t", key="id INT", value="name STRING, price DOUBLE", config=settings)
+    topic = lake.create_topic("t", key="id INT", value="name STRING, price DOUBLE", settings=settings)
     topic.append([{"id": key, "name": "old", "price": 1.0} for key in (1, 2)])
     path = write_file("1.csv", "id;name;price;city", "1;-;2,5;Oslo", "2;b;3;Rome", "3;c;4;Bern", "3;-;5,5;Graz")
     options = {"identity": path, "chunk": 2, "where": "id != 2", "null": "-", "decimal_comma": True}

@@ -11,7 +11,7 @@ from tests.quality.folders import write
 
 
 def create_topic(lake, **config):
-    topic = lake.create_topic("t", key="id INT", value="a INT, b INT", config=config)
+    topic = lake.create_topic("t", key="id INT", value="a INT, b INT", settings=config)
     topic.append([{"id": key, "a": 1, "b": 1} for key in (1, 2, 3)])
     return topic
 

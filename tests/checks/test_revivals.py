@@ -74,7 +74,7 @@ def test_backlog_warns_and_a_direct_delete_counts(lake: Lake, tmp_path):
     assert "has rev 4, and was deleted after 5" in warning and "tombstone.skip.older" in warning
 
     strict = lake.create_topic(
-        "strict", key="id INT", value="rev INT", order_by="rev", config={"input.hazards": "fail"}
+        "strict", key="id INT", value="rev INT", order_by="rev", settings={"input.hazards": "fail"}
     )
     strict.append([{"id": 1, "rev": 5}, {"key": {"id": 1}, "tombstone": True}])
     deliver(tmp_path / "other", (1, 4))
@@ -86,7 +86,7 @@ def test_backlog_warns_and_a_direct_delete_counts(lake: Lake, tmp_path):
 def test_a_delete_without_spark_turns_the_check_on(lake: Lake, spark, tmp_path, clock):
     value = "rev INT COMMENT 'Revision', seen TIMESTAMP_NTZ, tags MAP<STRING, ARRAY<DECIMAL(9,2)>>"
     config = {"input.hazards": "fail_except_missing"}
-    topic = lake.create_topic("orders", key="id INT", value=value, order_by="rev", config=config)
+    topic = lake.create_topic("orders", key="id INT", value=value, order_by="rev", settings=config)
     schema = spark.table(topic.bronze.sql()).schema
     native = Lake(lake.root, clock=clock).topic("orders")
     native.append([{"id": 1, "rev": 5}, {"id": 2, "rev": 5}])
@@ -114,7 +114,7 @@ def read_keys(topic):
 def test_compaction_does_not_change_the_verdict(lake: Lake, tmp_path, clock):
     folder = tmp_path / "in"
     topic = lake.create_topic(
-        "orders", key="id INT", value="rev TIMESTAMP", order_by="rev", config={"input.hazards": "fail"}
+        "orders", key="id INT", value="rev TIMESTAMP", order_by="rev", settings={"input.hazards": "fail"}
     )
     older, deleted, newer = (f"2023-01-0{day}T00:00:00Z" for day in (1, 2, 3))
     deliver(folder, (1, deleted), (2, deleted), *[(key, None) for key in (1, 2, 3, 4)])
@@ -135,7 +135,7 @@ def test_compaction_does_not_change_the_verdict(lake: Lake, tmp_path, clock):
 @pytest.mark.long
 def test_saved_versions_follow_a_revert_and_their_retention(lake: Lake, spark, tmp_path, clock):
     config = {"tombstone.skip.older": True, "tombstone.version.retention.ms": 0}
-    topic = lake.create_topic("orders", key="id INT", value="rev INT", order_by="rev", config=config)
+    topic = lake.create_topic("orders", key="id INT", value="rev INT", order_by="rev", settings=config)
     native = Lake(lake.root, clock=clock).topic("orders")
     wrong = native.append([{"id": 1, "rev": 999}])
     native.append([{"id": 2, "rev": 5}, *({"key": {"id": key}, "tombstone": True} for key in (1, 2))])
@@ -158,7 +158,7 @@ def test_versions_outlast_a_truncation_and_a_restore_over_connect_in_a_catalog(s
     config = {"tombstone.skip.older": True, "publish.table": True}
     with create_schema(spark) as schema, connect_to(spark) as client:
         topic = Lake(client, schema).create_topic(
-            "orders", key="id INT", value="rev INT", order_by="rev", config=config
+            "orders", key="id INT", value="rev INT", order_by="rev", settings=config
         )
         topic.append([{"id": 1, "rev": 5}, {"key": {"id": 1}, "tombstone": True}])
         topic.merge()

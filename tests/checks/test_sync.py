@@ -14,7 +14,7 @@ from tests.printed import run_printed
 
 @pytest.mark.long
 def test_suspicious_dumps_change_nothing(lake, cli, tmp_path):
-    topic = lake.create_topic("t", key="id INT", value="item STRING", config={"unknown.columns": "add"})
+    topic = lake.create_topic("t", key="id INT", value="item STRING", settings={"unknown.columns": "add"})
     topic.append([{"id": key, "item": "bolt"} for key in (1, 2, 3)])
     path = tmp_path / "dump.csv"
     for text, error, message in [

@@ -31,7 +31,7 @@ def orders(spark: SparkSession, tmp_path: Path, monkeypatch: pytest.MonkeyPatch)
     }
     suites = write(tmp_path / "suites", "orders", **doors)
     topic = Lake(spark, str(tmp_path / "lake"), clock=Clock(NOON)).create_topic(
-        "orders", key="STRING", value="INT", config={"quality.suites": suites}
+        "orders", key="STRING", value="INT", settings={"quality.suites": suites}
     )
     topic.append([{"key": "a", "value": 1}, {"key": "b", "value": 2}])
     topic.merge()

@@ -48,7 +48,7 @@ INTERVALS = {
 def shop(shared_lake):
     """A lake whose topic has two published rows, each from a publish of its own, and a third that is only merged."""
     value = ", ".join(f"c{index} {column[0]}" for index, column in enumerate(COLUMNS))
-    topic = shared_lake.create_topic("orders", key="id INT", value=value, config={"publish.table": True})
+    topic = shared_lake.create_topic("orders", key="id INT", value=value, settings={"publish.table": True})
     with pytest.raises(NotFound, match="orders has not been published"):
         shared_lake.sql("TABLE orders_published")
     for key in (1, 2, 3):
@@ -116,7 +116,7 @@ def test_statements_about_tables(shop):
 def test_the_feed_of_a_table_in_a_catalog(spark):
     with create_schema(spark) as schema, connect_to(spark) as client:
         lake = Lake(client, schema)
-        topic = lake.create_topic("t", key="id INT", value="v INT", config={"publish.table": True})
+        topic = lake.create_topic("t", key="id INT", value="v INT", settings={"publish.table": True})
         for key in (1, 2):
             topic.append([{"id": key, "v": 1}])
             topic.merge()

@@ -31,7 +31,7 @@ def check_main_path(lake: Lake, folder: Path) -> None:
 
     ``lake`` must be empty. ``folder`` is a local directory for input files that the workers can read too.
     """
-    orders = lake.create_topic("orders", key=KEY, value=VALUE, partitions=2, config=CONFIG)
+    orders = lake.create_topic("orders", key=KEY, value=VALUE, partitions=2, settings=CONFIG)
     orders.append([_make_record(number, "new", 0) for number in range(20)])
     assert orders.merge().inserted == 20
 

@@ -18,7 +18,7 @@ pytestmark = pytest.mark.long
 
 
 def test_failed_partition_is_excluded_from_counts(lake: Lake, clock: Clock, monkeypatch: pytest.MonkeyPatch) -> None:
-    topic = lake.create_topic("t", partitions=2, config={**AT_ONCE, "segment.bytes": 14})
+    topic = lake.create_topic("t", partitions=2, settings={**AT_ONCE, "segment.bytes": 14})
     both = [(b"a", b"1" * 20), (b"a", b"2" * 20), (b"d", None), (b"e", b"3" * 20)]
     for key, value in both:
         topic.append([{"key": key, "value": value, "partition": partition} for partition in (0, 1)])
@@ -67,7 +67,7 @@ def test_unreadable_partition_does_not_stop_others(lake: Lake, clock: Clock) -> 
         "compaction.strategy": "timestamp",
     }
     topic = lake.create_topic(
-        "t", partitions=2, config={**config, "delete.retention.ms": 0, "tombstone.version.retention.ms": 1}
+        "t", partitions=2, settings={**config, "delete.retention.ms": 0, "tombstone.version.retention.ms": 1}
     )
     for key, value in [(b"a", b"1" * 20), (b"a", b"2" * 20), (b"d", None), (b"e", b"3" * 20)]:
         topic.append(

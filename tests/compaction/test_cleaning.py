@@ -60,7 +60,7 @@ def test_clean_broadcasts_one_row_for_64_offsets(lake: Lake, clock: Clock, monke
 
     for module in (removals, rewrite):
         monkeypatch.setattr(module, "hint_join", count_rows)
-    topic = lake.create_topic("t", key="INT", value="INT", config=AT_ONCE)
+    topic = lake.create_topic("t", key="INT", value="INT", settings=AT_ONCE)
     topic.append([{"key": key, "value": None if key in (63, 64, 191) else key} for key in range(200)])
     topic.append([{"key": key, "value": 0} for key in (0, 127, 128)])
     topic.merge()
@@ -76,7 +76,7 @@ def test_clean_broadcasts_one_row_for_64_offsets(lake: Lake, clock: Clock, monke
 @pytest.mark.parametrize("strategy", ["timestamp", "offset"])
 def test_clean_keeps_only_winners_and_active_segment(lake: Lake, clock: Clock, strategy: str) -> None:
     versioned = strategy == "timestamp"
-    topic = lake.create_topic("t", partitions=2, config={**AT_ONCE, "compaction.strategy": strategy})
+    topic = lake.create_topic("t", partitions=2, settings={**AT_ONCE, "compaction.strategy": strategy})
     rng = random.Random(3)
     for seed in range(3):
         topic.append(make_records([rng.randrange(30) for _ in range(60)], deletes=0.3, seed=seed))
@@ -137,7 +137,7 @@ def test_clean_keeps_only_winners_and_active_segment(lake: Lake, clock: Clock, s
 
 @pytest.mark.long
 def test_restore_after_clean(lake: Lake) -> None:
-    topic = lake.create_topic("t", config=AT_ONCE)
+    topic = lake.create_topic("t", settings=AT_ONCE)
     topic.append([{"key": b"a", "value": b"1"}, {"key": b"b", "value": b"1"}])
     topic.merge()
     topic.snapshot("before", keep="90 days")
@@ -160,7 +160,7 @@ def test_cli_and_job_roll_idle_segments(
     lake: Lake, cli: Callable[..., CliResult], capsys: pytest.CaptureFixture[str]
 ) -> None:
     """The segment is never rolled explicitly, but its records are years old by the system clock."""
-    topic = lake.create_topic("t", config=AT_ONCE)
+    topic = lake.create_topic("t", settings=AT_ONCE)
     topic.append([{"key": b"a", "value": b"1", "timestamp": NOON}, {"key": b"a", "value": b"2", "timestamp": NOON}])
     before = read_versions(lake.root, "t")
     answer = cli(f"--root {lake.root} clean t --dry-run")
@@ -186,7 +186,7 @@ def test_cli_and_job_roll_idle_segments(
 
 @pytest.mark.long
 def test_clean_closes_an_old_active_segment(lake: Lake, clock: Clock) -> None:
-    topic = lake.create_topic("t", config={**AT_ONCE, "segment.ms": str(DAY)})
+    topic = lake.create_topic("t", settings={**AT_ONCE, "segment.ms": str(DAY)})
     topic.append([{"key": b"a", "value": b"1"}, {"key": b"a", "value": b"2"}])
     assert topic.clean().records == 0, "the active segment is never cleaned"
     clock.tick(DAY + 1)
@@ -201,7 +201,7 @@ def test_clean_closes_an_old_active_segment(lake: Lake, clock: Clock) -> None:
 
 @pytest.mark.long
 def test_unmerged_records_are_not_cleaned(lake: Lake, monkeypatch: pytest.MonkeyPatch) -> None:
-    topic = lake.create_topic("t", config={"segment.bytes": 14, "min.cleanable.dirty.ratio": 0})
+    topic = lake.create_topic("t", settings={"segment.bytes": 14, "min.cleanable.dirty.ratio": 0})
     for value in (b"1" * 20, b"2" * 20):
         topic.append([{"key": b"a", "value": value}])
     merge_topic, later = merge.merge_topic, iter([b"3" * 20, b"4" * 20, b"5" * 20])
@@ -225,7 +225,7 @@ def test_unmerged_records_are_not_cleaned(lake: Lake, monkeypatch: pytest.Monkey
 def test_removed_barrier_forces_bootstrap(lake: Lake) -> None:
     """The record after the barrier has a lower version, so a reader that missed the barrier would ignore it."""
     config = {"compaction.strategy": "column", "compaction.strategy.column": "v", "min.cleanable.dirty.ratio": "0"}
-    topic = lake.create_topic("t", key="STRING", value="v INT", config=config)
+    topic = lake.create_topic("t", key="STRING", value="v INT", settings=config)
     topic.append([{"key": "a", "value": {"v": 5}}])
     topic.merge()
     topic.snapshot("s", keep="9 days")

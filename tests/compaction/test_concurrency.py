@@ -48,7 +48,7 @@ def test_stale_log_start_is_rejected_after_restore(
 ) -> None:
     """The planned offset is past the restored log's end, and would remove unmerged records of the new epoch."""
     topic = lake.create_topic(
-        "t", key="STRING", value="STRING", config={"cleanup.policy": "compact,delete", "retention.ms": str(DAY)}
+        "t", key="STRING", value="STRING", settings={"cleanup.policy": "compact,delete", "retention.ms": str(DAY)}
     )
     append_records(topic, "a", "b")
     early = topic.merge().version
@@ -72,7 +72,7 @@ def test_stale_log_start_is_rejected_after_restore(
 def test_clean_sees_restore_after_retention(lake: Lake, clock: Clock, monkeypatch: pytest.MonkeyPatch) -> None:
     """Records appended after the restore have offsets that were already merged before it."""
     config = {**AT_ONCE, "cleanup.policy": "compact,delete", "retention.ms": str(DAY), "segment.bytes": 14}
-    topic = lake.create_topic("t", key="STRING", value="STRING", config=config)
+    topic = lake.create_topic("t", key="STRING", value="STRING", settings=config)
     append_records(topic, "a")
     clock.tick(2 * DAY)
     append_records(topic, "b")
@@ -97,7 +97,7 @@ def test_clean_sees_restore_after_retention(lake: Lake, clock: Clock, monkeypatc
 
 @pytest.mark.soak
 def test_state_change_aborts_rewrite(lake: Lake, monkeypatch: pytest.MonkeyPatch) -> None:
-    topic = lake.create_topic("t", key="STRING", value="STRING", config={**AT_ONCE, "segment.bytes": 14})
+    topic = lake.create_topic("t", key="STRING", value="STRING", settings={**AT_ONCE, "segment.bytes": 14})
     append_records(topic, "a")
     topic.merge()
     topic.snapshot("s")
@@ -125,7 +125,7 @@ def test_state_change_aborts_rewrite(lake: Lake, monkeypatch: pytest.MonkeyPatch
 @pytest.mark.parametrize("where", ["execute", "_mark_cleaned"])
 def test_rule_change_aborts_clean(lake: Lake, monkeypatch: pytest.MonkeyPatch, where: str) -> None:
     """The plan would keep the records that win under the old rule."""
-    topic = lake.create_topic("t", key="STRING", value="STRING", config=AT_ONCE)
+    topic = lake.create_topic("t", key="STRING", value="STRING", settings=AT_ONCE)
     topic.append([{"key": "a", "value": "new", "timestamp": 2}, {"key": "a", "value": "old", "timestamp": 1}])
     topic.roll()
 
@@ -147,7 +147,7 @@ def test_rule_change_aborts_clean(lake: Lake, monkeypatch: pytest.MonkeyPatch, w
 @pytest.mark.long
 def test_restore_after_planning_aborts_clean(lake: Lake, monkeypatch: pytest.MonkeyPatch) -> None:
     """The plan would remove the record that wins again after the restore."""
-    topic = lake.create_topic("t", key="STRING", value="STRING", config=AT_ONCE)
+    topic = lake.create_topic("t", key="STRING", value="STRING", settings=AT_ONCE)
     append_records(topic, "a")
     early = topic.merge().version
     append_records(topic, "a")
@@ -161,7 +161,7 @@ def test_restore_after_planning_aborts_clean(lake: Lake, monkeypatch: pytest.Mon
 @pytest.mark.long
 def test_records_that_the_latest_table_lacks_are_not_deleted(lake: Lake, monkeypatch: pytest.MonkeyPatch) -> None:
     """After the operation's own merge, another writer rewinds the latest table, or appends."""
-    topic = lake.create_topic("t", key="STRING", value="STRING", config={"cleanup.policy": "compact,delete"})
+    topic = lake.create_topic("t", key="STRING", value="STRING", settings={"cleanup.policy": "compact,delete"})
     append_records(topic, "a")
     early = topic.merge().version
     append_records(topic, "b")

@@ -59,7 +59,7 @@ def test_ranking_matches_reference_model(rule: Rule) -> None:
 @pytest.mark.long
 def test_explain_reports_every_record(lake: Lake, clock: Clock) -> None:
     settings = {"compaction.strategy": "timestamp", "min.cleanable.dirty.ratio": "0", "delete.retention.ms": "1000"}
-    topic = lake.create_topic("t", key="id BIGINT, region STRING", value="n INT", config=settings)
+    topic = lake.create_topic("t", key="id BIGINT, region STRING", value="n INT", settings=settings)
     key, other = {"id": 1, "region": "a'é"}, {"id": 1, "region": None}
 
     def append(*records: tuple[Any, int | None, int]) -> None:
@@ -100,7 +100,7 @@ def test_explain_reports_every_record(lake: Lake, clock: Clock) -> None:
     assert [record.value for record in partition.records] == [{"n": 1}, {"n": 2}, {"n": 3}, {"n": 4}]
     assert partition.records[1].version == "2023-11-14T22:13:20.005000Z"
 
-    by_offset = topic.explain(key, config={"compaction.strategy": "offset"})
+    by_offset = topic.explain(key, settings={"compaction.strategy": "offset"})
     assert by_offset.hypothetical and [record.reason for record in by_offset.partitions[0].records] == [
         *["earlier-offset"] * 3,
         None,
@@ -134,7 +134,7 @@ def test_explain_reports_every_record(lake: Lake, clock: Clock) -> None:
         with pytest.raises(InvalidRequest, match=message):
             topic.explain(wrong)
     with pytest.raises(InvalidRequest, match="cleanup.policy is not an ordering setting"):
-        topic.explain(key, config={"cleanup.policy": "delete"})
+        topic.explain(key, settings={"cleanup.policy": "delete"})
     with pytest.raises(InvalidRequest, match="cleanup.policy is not an ordering setting"):
         topic.explain(key, settings={"cleanup.policy": "delete"})
     with pytest.raises(InvalidRequest, match="cleanup.policy is not an ordering setting"):
@@ -184,7 +184,7 @@ def test_what_if_matches_actual_rebuild(lake: Lake) -> None:
 def test_out_of_range_timestamps_do_not_block_merge(lake: Lake, clock: Clock, monkeypatch: pytest.MonkeyPatch) -> None:
     """Covers the year 10000, and the first days of year 1 in a time zone behind UTC."""
     config = {"compaction.strategy": "timestamp", "delete.retention.ms": 0}
-    topic = lake.create_topic("t", key="TIMESTAMP", value="z TIMESTAMP", config=config)
+    topic = lake.create_topic("t", key="TIMESTAMP", value="z TIMESTAMP", settings=config)
     beyond, struct = "timestamp_micros(253402300800000000)", "CAST(named_struct('z', {}) AS STRUCT<z: TIMESTAMP>)"
 
     def append(*records: tuple[str, str, int]) -> None:

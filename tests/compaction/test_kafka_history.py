@@ -22,7 +22,7 @@ DAY = 86_400_000
 def test_cleaned_history_matches_git_tree(lake: Lake, clock: Clock, tmp_path: Path) -> None:
     history = load_history("kafka")
     records, tree = history.records, history.points[-1][1]
-    topic = lake.create_topic("history", **TYPES, config={"segment.bytes": 1000, "delete.retention.ms": DAY})
+    topic = lake.create_topic("history", **TYPES, settings={"segment.bytes": 1000, "delete.retention.ms": DAY})
     edges = [len(records) * part // PARTS for part in range(PARTS + 1)]
     for low, high in zip(edges, edges[1:], strict=False):
         append_history(topic, tmp_path, {0: records[low:high]})

@@ -41,7 +41,7 @@ def read_log(topic: Topic) -> list[tuple[int, int, bytes]]:
 def test_clean_resumes_after_failed_commit(
     lake: Lake, clock: Clock, monkeypatch: pytest.MonkeyPatch, caplog: pytest.LogCaptureFixture
 ) -> None:
-    topic = lake.create_topic("t", config={**FULL, "max.compaction.lag.ms": 1000})
+    topic = lake.create_topic("t", settings={**FULL, "max.compaction.lag.ms": 1000})
     fill_segments(topic, "a", "a", "b", "b", "c", "b", "a")
     clock.tick(8000)
     monkeypatch.setattr(clean, "MAX_COMMIT_BYTES", 50)
@@ -86,7 +86,7 @@ def test_one_commit_rewrites_several_partitions(lake: Lake, monkeypatch: pytest.
         return rewrite(log, removals, end, run)
 
     monkeypatch.setattr(cleaner_rewrite, "rewrite", noted)
-    topic = lake.create_topic("t", partitions=5, config=FULL)
+    topic = lake.create_topic("t", partitions=5, settings=FULL)
     fill_segments(topic, "a", "a", "b")
     before = topic.status().bronze_version
     assert topic.clean().records == 5
@@ -112,7 +112,7 @@ def test_one_commit_rewrites_several_partitions(lake: Lake, monkeypatch: pytest.
 
 @pytest.mark.long
 def test_bounded_cleans_match_unbounded_clean(lake: Lake) -> None:
-    whole, bounded = (lake.create_topic(name, partitions=2, config=FULL) for name in ("whole", "bounded"))
+    whole, bounded = (lake.create_topic(name, partitions=2, settings=FULL) for name in ("whole", "bounded"))
     for topic in (whole, bounded):
         fill_segments(topic, "a", "b", "a", "c", "b", "a")
     cleaned, steps = whole.clean(), []
@@ -143,7 +143,7 @@ def test_bounded_cleans_match_unbounded_clean(lake: Lake) -> None:
 @pytest.mark.long
 def test_cleaner_metrics_before_and_after_clean(lake: Lake, clock: Clock, monkeypatch: pytest.MonkeyPatch) -> None:
     config = {"segment.bytes": 14, "delete.retention.ms": DAY, "max.compaction.lag.ms": 1000}
-    topic = lake.create_topic("t", config=config)
+    topic = lake.create_topic("t", settings=config)
 
     def told() -> CleaningStatus | None:
         native, lag = Lake(lake.root, clock=clock).topic("t"), topic.lag(cleaning=True).cleaning

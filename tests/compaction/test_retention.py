@@ -24,7 +24,7 @@ DAY = 86_400_000
 
 @pytest.mark.long
 def test_retention_deletes_old_segments(lake: Lake, clock: Clock) -> None:
-    topic = lake.create_topic("t", config={"cleanup.policy": "delete", "retention.ms": str(DAY)})
+    topic = lake.create_topic("t", settings={"cleanup.policy": "delete", "retention.ms": str(DAY)})
     topic.append([{"key": None, "value": b"1"}, {"key": b"b", "value": b"1"}])
     topic.roll()
     clock.tick(2 * DAY)
@@ -64,7 +64,7 @@ def test_retention_deletes_old_segments(lake: Lake, clock: Clock) -> None:
 @pytest.mark.long
 @pytest.mark.required
 def test_delete_records_validates_and_moves_log_start(lake: Lake) -> None:
-    topic = lake.create_topic("t", config={"cleanup.policy": "compact,delete"})
+    topic = lake.create_topic("t", settings={"cleanup.policy": "compact,delete"})
     topic.append([{"key": b"%d" % number, "value": b"1"} for number in range(5)])
     topic.merge()
     before = read_versions(lake.root, "t")
@@ -98,7 +98,7 @@ def test_delete_records_validates_and_moves_log_start(lake: Lake) -> None:
 @pytest.mark.long
 def test_groups_and_snapshots_block_retention(lake: Lake, clock: Clock) -> None:
     topic = lake.create_topic(
-        "t", config={"cleanup.policy": "compact,delete", "retention.ms": DAY, "min.cleanable.dirty.ratio": 1}
+        "t", settings={"cleanup.policy": "compact,delete", "retention.ms": DAY, "min.cleanable.dirty.ratio": 1}
     )
     topic.append([{"key": b"a", "value": b"1"}])
     topic.merge()
@@ -183,7 +183,7 @@ def test_clean_finishes_pending_restore_first(lake: Lake, clock: Clock, monkeypa
 
 @pytest.mark.long
 def test_next_write_finishes_interrupted_removal(lake: Lake, clock: Clock, monkeypatch: pytest.MonkeyPatch) -> None:
-    topic = lake.create_topic("t", config={"cleanup.policy": "delete", "retention.ms": DAY})
+    topic = lake.create_topic("t", settings={"cleanup.policy": "delete", "retention.ms": DAY})
     topic.append([{"key": b"%d" % number, "value": b"1"} for number in range(4)])
     topic.roll()
     clock.tick(2 * DAY)
@@ -205,7 +205,7 @@ def test_next_write_finishes_interrupted_removal(lake: Lake, clock: Clock, monke
 
 @pytest.mark.long
 def test_dry_run_leaves_operation_pending(lake: Lake) -> None:
-    topic = lake.create_topic("t", key="STRING", config={"cleanup.policy": "compact,delete"})
+    topic = lake.create_topic("t", key="STRING", settings={"cleanup.policy": "compact,delete"})
     topic.append([{"key": "ann", "value": b"1"}, {"key": "bob", "value": b"1"}])
     topic.merge()
     end = read_log_end(topic.log, pin=True)

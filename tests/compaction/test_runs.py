@@ -39,7 +39,7 @@ def read_offsets(topic):
 @pytest.mark.required
 def test_runs_wait_for_the_lag_and_keep_the_files_of_a_first_load(lake, clock, monkeypatch):
     monkeypatch.setattr(limits, "SINGLE_TASK_MAX_BYTES", 0)
-    topic = lake.create_topic("t", key="INT", value="INT", config={**CONFIG, "maintenance.interval.ms": 0})
+    topic = lake.create_topic("t", key="INT", value="INT", settings={**CONFIG, "maintenance.interval.ms": 0})
     native = Lake(lake.root, clock=clock).topic("t")
     native.append([{"key": key, "value": key} for key in range(100)])
     untouched = set(open_log(topic.log).files())
@@ -62,7 +62,7 @@ def test_runs_wait_for_the_lag_and_keep_the_files_of_a_first_load(lake, clock, m
 
 
 def test_an_explicit_clean_does_not_wait(lake, clock):
-    topic = lake.create_topic("t", key="INT", value="INT", config={**CONFIG, "maintenance.interval.ms": 0})
+    topic = lake.create_topic("t", key="INT", value="INT", settings={**CONFIG, "maintenance.interval.ms": 0})
     topic.append([{"key": key % 9, "value": key} for key in range(10)])
     clock.tick(8 * DAY)
     assert run_clean(lake) == "postponed"
@@ -74,7 +74,7 @@ def test_daily_runs_in_a_catalog_read_no_data_file_until_a_clean(spark, clock, m
     monkeypatch.setenv(READER_VARIABLE, "spark")
     with create_schema(spark) as schema:
         lake = Lake(spark, schema, clock=clock)
-        topic = lake.create_topic("t", key="INT", value="INT", config={**CONFIG, "delete.retention.ms": 3 * DAY})
+        topic = lake.create_topic("t", key="INT", value="INT", settings={**CONFIG, "delete.retention.ms": 3 * DAY})
         topic.append([{"key": key, "value": key or None} for key in range(10)])
         run_clean(lake)
         with monkeypatch.context() as patch:
@@ -95,7 +95,7 @@ def test_daily_runs_in_a_catalog_read_no_data_file_until_a_clean(spark, clock, m
 
 
 def test_only_files_with_a_batch_row_are_opened_for_the_status(lake, spark, clock):
-    topic = lake.create_topic("t", key="INT", value="INT", config=CONFIG)
+    topic = lake.create_topic("t", key="INT", value="INT", settings=CONFIG)
     topic.append(spark.range(1000).selectExpr("int(id) AS key", "0 AS value"))
     topic.merge()
     # Split the segment into files as a large load has them.
@@ -118,7 +118,7 @@ def test_only_files_with_a_batch_row_are_opened_for_the_status(lake, spark, cloc
 @pytest.mark.parametrize("limit", [limits.BROADCAST_MAX_ROWS, 0], ids=["broadcast", "shuffled"])
 def test_a_clean_of_many_commits_scans_the_latest_table_once(lake, spark, monkeypatch, limit):
     keys = 20_000
-    topic = lake.create_topic("t", key="INT", value="INT", config={"segment.bytes": 14})
+    topic = lake.create_topic("t", key="INT", value="INT", settings={"segment.bytes": 14})
     for first in range(0, keys, keys // 4):
         topic.append(spark.range(first, first + keys // 4).selectExpr("int(id) AS key", "0 AS value"))
     topic.append([{"key": key, "value": 1} for key in range(0, keys, 1000)])

@@ -19,7 +19,7 @@ DAY = 86_400_000
 def test_delete_holds_after_its_tombstone_has_expired(lake: Lake, clock: Clock) -> None:
     """Neither a late record brings the key back, nor a consumer that starts from before the delete."""
     config = {"compaction.strategy": "timestamp", "delete.retention.ms": 0, "min.cleanable.dirty.ratio": 0}
-    topic = lake.create_topic("t", key="STRING", value="INT", config=config)
+    topic = lake.create_topic("t", key="STRING", value="INT", settings=config)
     topic.append([{"key": key, "value": 1, "timestamp": 1} for key in ("ann", "bob")])
     before_delete = topic.merge().version
     topic.append([{"key": "ann", "tombstone": True, "timestamp": 3}])
@@ -41,7 +41,7 @@ def test_concurrent_merge_of_late_record_keeps_version(
 ) -> None:
     """The merge changes only silver's control rows, after the clean has read them and before it commits."""
     config = {"compaction.strategy": "timestamp", "delete.retention.ms": 0, "tombstone.version.retention.ms": DAY}
-    topic = lake.create_topic("t", key="STRING", value="INT", config=config)
+    topic = lake.create_topic("t", key="STRING", value="INT", settings=config)
     topic.append([{"key": "ann", "tombstone": True, "timestamp": 3}, {"key": "bob", "value": 1, "timestamp": 1}])
     topic.roll()
     for _ in range(2):
@@ -69,7 +69,7 @@ def test_concurrent_merge_of_late_record_keeps_version(
 def test_version_is_kept_while_log_has_late_record(lake: Lake, clock: Clock) -> None:
     """Otherwise a rebuild would bring the key back. The version is dropped once the late record is cleaned."""
     config = {"compaction.strategy": "timestamp", "delete.retention.ms": 0, "tombstone.version.retention.ms": DAY}
-    topic = lake.create_topic("t", key="STRING", value="INT", config=config)
+    topic = lake.create_topic("t", key="STRING", value="INT", settings=config)
     topic.append(
         [
             {"key": "ann", "value": 1, "timestamp": 1},
@@ -109,7 +109,7 @@ def test_expired_tombstone_keeps_only_its_version(lake: Lake, clock: Clock) -> N
     topics_by_rule = {}
     for name, rule_config in rules.items():
         config = {"compaction.strategy": name, **rule_config, "delete.retention.ms": 0, "min.cleanable.dirty.ratio": 0}
-        topics_by_rule[name] = lake.create_topic(name, key="STRING", value="n INT, why STRING", config=config)
+        topics_by_rule[name] = lake.create_topic(name, key="STRING", value="n INT, why STRING", settings=config)
         carried = {"value": {"n": 7, "why": "left"}, "headers": [["seq", {"hex": f"{7:016x}"}], ["by", "ann"]]}
         topics_by_rule[name].append([{"key": "ann", "tombstone": True, "timestamp": 7, **carried}])
         topics_by_rule[name].roll()
@@ -134,7 +134,7 @@ def test_deleted_view_excludes_retained_versions(lake: Lake, clock: Clock) -> No
     lake.spark.sql(f"CREATE SCHEMA {schema}")
     own_lake = Lake(lake.spark, schema, clock=clock)
     config = {"compaction.strategy": "timestamp", "delete.retention.ms": 0}
-    topic = own_lake.create_topic("t", key="STRING", value="INT", config=config)
+    topic = own_lake.create_topic("t", key="STRING", value="INT", settings=config)
     topic.append([{"key": "ann", "tombstone": True, "timestamp": 3}, {"key": "bob", "value": 1, "timestamp": 1}])
     topic.roll()
     topic.clean(force=True)
@@ -158,7 +158,7 @@ def test_deleted_view_excludes_retained_versions(lake: Lake, clock: Clock) -> No
 def test_zero_retention_keeps_version_for_late_record(lake: Lake, clock: Clock) -> None:
     """Even with ``tombstone.version.retention.ms=0``, a late record in the log must not bring the key back."""
     config = {"compaction.strategy": "timestamp", "delete.retention.ms": 0, "tombstone.version.retention.ms": 0}
-    topic = lake.create_topic("t", key="STRING", value="INT", config=config)
+    topic = lake.create_topic("t", key="STRING", value="INT", settings=config)
     topic.append([{"key": "ann", "value": 1, "timestamp": 1}, {"key": "ann", "tombstone": True, "timestamp": 3}])
     topic.roll()
     topic.clean(force=True)

@@ -33,7 +33,7 @@ def check_model(spark, folder):
 
     settings = {"publish.table": "sales.orders", "publish.time.column": "_published_at"}
     lake = Lake(spark, folder / "lake")
-    orders = lake.create_topic("orders", key="order_id BIGINT", value="status STRING", config=settings)
+    orders = lake.create_topic("orders", key="order_id BIGINT", value="status STRING", settings=settings)
 
     def expect(statuses):
         orders.merge()

@@ -80,7 +80,7 @@ class Group:
         config = {"max.compaction.lag.ms": 2**63 - 1, **first.topic}
         with warnings.catch_warnings(record=True) as warned:
             warnings.simplefilter("always")
-            self.topic: Topic = self.lake.create_topic(f"c{next(_names)}", partitions=partitions, config=config)
+            self.topic: Topic = self.lake.create_topic(f"c{next(_names)}", partitions=partitions, settings=config)
         self.reader = StateReader(self.lake, self.topic.name)
         self.checker = Checker(self.lake, self.topic, self.reader, self._config, self._expect_error)
         self.merged: dict[str, int] = {}

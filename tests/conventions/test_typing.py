@@ -18,7 +18,7 @@ from lakelog import Appended, ExpectedOffsetMismatch, Lake, Merged, local_sessio
 
 def run(root: str) -> DataFrame:
     lake = Lake(local_session(), root)
-    orders = lake.create_topic("orders", key="order_id BIGINT", value="status STRING", config={"segment.ms": 5000})
+    orders = lake.create_topic("orders", key="order_id BIGINT", value="status STRING", settings={"segment.ms": 5000})
     try:
         done: Appended = orders.append([{"key": {"order_id": 1}, "value": {"status": "new"}}], expected_offset={0: 0})
     except ExpectedOffsetMismatch as error:

@@ -107,7 +107,7 @@ def test_erase_redacts_verdicts_and_run_reports(lake: Lake, clock: Clock, tmp_pa
         append=[stock("expect_groups_to_be_unique", columns=["key"])],
         merge=[stock("expect_column_values_to_not_be_null", column="mail"), rows("mail_there", "mail IS NOT NULL")],
     )
-    topic = lake.create_topic("people", key="STRING", value="mail STRING", config={"quality.suites": suites})
+    topic = lake.create_topic("people", key="STRING", value="mail STRING", settings={"quality.suites": suites})
     topic.append([{"key": "bob", "value": {"mail": "b1"}}])
     topic.merge()
     with pytest.raises(GateFailed):
@@ -192,7 +192,7 @@ def test_receipt_lists_unreadable_file(lake: Lake) -> None:
 
 @pytest.mark.long
 def test_erase_distinguishes_microseconds(lake: Lake) -> None:
-    topic = lake.create_topic("t", key="at TIMESTAMP, by STRING", value="n INT", config={"deletion.vectors": True})
+    topic = lake.create_topic("t", key="at TIMESTAMP, by STRING", value="n INT", settings={"deletion.vectors": True})
     moment = datetime.datetime(2026, 5, 6, 10, 0, 0, 1, tzinfo=datetime.UTC)
     first_key, other, nobody = (
         {"at": at, "by": by} for at, by in ((moment, None), (moment.replace(microsecond=2), None), (moment, "x"))
@@ -304,7 +304,7 @@ def find_tables_with_key(lake: Lake, key: str) -> set[str]:
 @pytest.mark.long
 def test_erasure_completes_after_file_retention(lake: Lake, clock: Clock) -> None:
     """The key is never a file's minimum or maximum, so it does not appear in commit files."""
-    topic = lake.create_topic("people", key="STRING", value="mail STRING", config={"snapshot.retention.ms": 20 * DAY})
+    topic = lake.create_topic("people", key="STRING", value="mail STRING", settings={"snapshot.retention.ms": 20 * DAY})
     append(topic, abe="x1", ann="a1", bob="b1", eve="e1")
     older = topic.snapshot()
     append(topic, ann="a2")

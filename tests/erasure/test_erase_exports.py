@@ -30,7 +30,7 @@ def read_export_keys(export: Path) -> set[str]:
 def create_people_topic(lake: Lake) -> Topic:
     """Create a topic that has ann both in a snapshot and in the log after it."""
     topic = lake.create_topic(
-        "people", key="STRING", value="mail STRING", partitions=2, config={"compaction.strategy": "timestamp"}
+        "people", key="STRING", value="mail STRING", partitions=2, settings={"compaction.strategy": "timestamp"}
     )
     append(topic, ann="a1", bob="b1", eve="e1")
     topic.merge()

@@ -36,7 +36,7 @@ def test_slow_erase_spares_newly_quarantined_records(
     """Another writer finishes the erasure and quarantines the key again, before the read or before the DELETE."""
     suites = write(tmp_path / "suites", "t", append=[rows("positive", "_tombstone OR value > 0")])
     topic = lake.create_topic(
-        "t", key="STRING", value="INT", config={"quality.suites": suites, "quality.on.failure": "quarantine"}
+        "t", key="STRING", value="INT", settings={"quality.suites": suites, "quality.on.failure": "quarantine"}
     )
     topic.append([{"key": "ann", "value": -1}, {"key": "bob", "value": -1}, {"key": "bob", "value": 1}])
     topic.merge()

@@ -21,7 +21,7 @@ def mine(lake: Lake, clock: Clock) -> Lake:
 
 def create_with_old_snapshot(lake: Lake) -> Topic:
     """Create a topic with a snapshot that has outlived silver's retention but is not copied yet."""
-    topic = lake.create_topic("people", key="STRING", value="mail STRING", config={"snapshot.retention.ms": 1})
+    topic = lake.create_topic("people", key="STRING", value="mail STRING", settings={"snapshot.retention.ms": 1})
     append(topic, ann="a1", bob="b1")
     topic.snapshot("s", keep="90 days")
     append(topic, ann="a2")

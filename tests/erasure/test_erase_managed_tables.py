@@ -50,7 +50,7 @@ def test_hidden_rows_are_purged_where_executors_cannot_run_reorg(lake, monkeypat
 def test_deletion_vectors_and_long_retention_in_a_catalog(spark, tmp_path, clock, monkeypatch):
     spark.sql("CREATE SCHEMA managed_erasure")
     topic = Lake(spark, "spark_catalog.managed_erasure", clock=clock).create_topic(
-        "people", key="STRING", value="STRING", config={"scratch.directory": str(tmp_path)}
+        "people", key="STRING", value="STRING", settings={"scratch.directory": str(tmp_path)}
     )
     topic.append([{"key": key, "value": "v"} for key in ("ann", "bob")])
     records = spark.table(topic.bronze.sql()).filter("control IS NULL")
@@ -147,7 +147,7 @@ def test_keys_are_found_in_commit_predicates(spark, tmp_path):
 def test_column_mapping_and_restore_under_a_path(lake, clock, monkeypatch):
     monkeypatch.setattr(erase, "vacuum", lambda log, end: [])
     with override_conf(lake.spark, {"spark.databricks.delta.properties.defaults.columnMapping.mode": "name"}):
-        topic = lake.create_topic("t", key="STRING", value="STRING", config={"deletion.vectors": True})
+        topic = lake.create_topic("t", key="STRING", value="STRING", settings={"deletion.vectors": True})
     topic.append([{"key": key, "value": "v"} for key in ("ann", "bob")])
     version, result = topic.merge().version, topic.erase("ann")
     assert f"old files of {topic.bronze}, which uses column mapping: not searched" in [h.where for h in result.held]

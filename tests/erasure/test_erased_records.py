@@ -168,7 +168,7 @@ def test_an_erasure_during_a_load_applies_to_it(lake, tmp_path, monkeypatch):
         key="id INT",
         value="email STRING, rev TIMESTAMP, op INT",
         order_by="rev,email",
-        config={"quality.on.failure": "quarantine"},
+        settings={"quality.on.failure": "quarantine"},
     )
     topic.append([{"id": 2, "email": "secret", "rev": "2020-05-06T10:00:00.000002Z", "op": 1}])
     late = "2020-05-06T10:00:00.000001Z"
@@ -264,7 +264,7 @@ def test_limits_that_different_topics_reconstructed_are_ordered_by_time():
 @pytest.mark.long
 def test_versions_decide_in_a_whole_table_that_adds_a_column(lake, tmp_path):
     value = "email STRING, rev INT"
-    topic = lake.create_topic("people", key="id INT", value=value, order_by="rev", config={"unknown.columns": "add"})
+    topic = lake.create_topic("people", key="id INT", value=value, order_by="rev", settings={"unknown.columns": "add"})
     topic.append([{"id": 2, "email": "secret", "rev": 1}])
     topic.revert(topic.append([{"id": 2, "email": "secret", "rev": 2}]))
     topic.erase(2)

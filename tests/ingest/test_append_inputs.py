@@ -304,7 +304,7 @@ def test_unresolvable_source_frame_is_reported() -> None:
 @pytest.mark.long
 def test_variant_null_becomes_sql_null(shared_lake: Lake) -> None:
     """This matches NDJSON input. SQL would otherwise treat a VARIANT null as a value."""
-    strict = shared_lake.create_topic("variants", key="STRING", value="VARIANT", config={"tombstone.strict": True})
+    strict = shared_lake.create_topic("variants", key="STRING", value="VARIANT", settings={"tombstone.strict": True})
     with pytest.raises(InvalidRecords, match="null value without the tombstone flag"):
         strict.append(shared_lake.spark.sql("SELECT 'k' AS key, parse_json('null') AS value"))
     fields = "v VARIANT, l ARRAY<VARIANT>, m MAP<STRING, VARIANT>, s STRUCT<v: VARIANT>, i INT"

@@ -151,7 +151,7 @@ def test_files_with_different_headers_are_rejected(text: Topic, tmp_path: Path) 
 def test_quarantine_keeps_bad_lines_but_rejects_unreadable_files(shared_lake: Lake, tmp_path: Path) -> None:
     suites = write(tmp_path / "suites", "sifted", append=[rows("any", "true")])
     config = {"quality.suites": suites, "quality.on.failure": "quarantine"}
-    topic = shared_lake.create_topic("sifted", key="STRING", value="STRING", config=config)
+    topic = shared_lake.create_topic("sifted", key="STRING", value="STRING", settings=config)
     first_file = _write_file(tmp_path / "a.csv", b"key,value\nk1,v1\nk2,v2,and more\nk3,caf\xe9\nk4,v4\n")
     for content, *words in (
         (WRONG["text after a closing quote"][0], "line 5", "doubled"),

@@ -42,7 +42,7 @@ def test_types_widen_without_loss(spark, parse_rows, write_file):
 
 @pytest.mark.long
 def test_append_widens_an_inferred_column(lake, write_file):
-    topic = lake.create_topic("t", key="id INT", value="n INT", config={"inferred.columns": "n"})
+    topic = lake.create_topic("t", key="id INT", value="n INT", settings={"inferred.columns": "n"})
     (notice,) = topic.append(write_file("1.csv", "id,n", "1,1.125")).warnings
     assert "the topic now has n decimal(13,3)" in notice
     assert topic.latest(fresh=True).first()["n"] == Decimal("1.125")
@@ -51,7 +51,7 @@ def test_append_widens_an_inferred_column(lake, write_file):
 @pytest.mark.long
 def test_nested_json_and_parquet(lake, write_file, tmp_path):
     config = {"inferred.columns": "geo,n,at,cost", "quality.on.failure": "quarantine"}
-    topic = lake.create_topic("t", key="id INT", value="geo STRUCT<xy: ARRAY<BIGINT>>, n INT, own INT", config=config)
+    topic = lake.create_topic("t", key="id INT", value="geo STRUCT<xy: ARRAY<BIGINT>>, n INT, own INT", settings=config)
     line = '{"id": 1, "op": "I", "geo": {"xy": [1, 2.125]}, "at": "2026-05-06T10:00:00Z", "cost": null}'
     assert topic.append(write_file("1.json", line), delete_when="op = 'D'").records == 1
     parquet.write_table(pyarrow.table({"id": [2], "n": [2**40], "cost": [0.5]}), tmp_path / "2.parquet")
@@ -65,7 +65,7 @@ def test_nested_json_and_parquet(lake, write_file, tmp_path):
 
 @pytest.mark.long
 def test_rejected_input_changes_no_type(lake, write_file):
-    topic = lake.create_topic("t", key="id INT", value="n INT, own INT", config={"inferred.columns": "n,later"})
+    topic = lake.create_topic("t", key="id INT", value="n INT, own INT", settings={"inferred.columns": "n,later"})
     with pytest.raises(InvalidRecords, match="own should be int but is 1.5"):
         topic.append(write_file("1.csv", "id,n,own,later", "1,1.5,1.5,x"))
     with pytest.raises(InvalidRequest, match="Unknown column other"):
@@ -77,7 +77,7 @@ def test_rejected_input_changes_no_type(lake, write_file):
 @pytest.mark.long
 def test_typed_times_widen_inferred_dates(lake, spark):
     value = "day DATE, stops ARRAY<STRUCT<at: DATE>>"
-    topic = lake.create_topic("t", key="id INT", value=value, config={"inferred.columns": "day,stops"})
+    topic = lake.create_topic("t", key="id INT", value=value, settings={"inferred.columns": "day,stops"})
     for key, time in enumerate(["DATE '2026-05-06'", "TIMESTAMP '2026-05-07 10:30:00+02:00'"]):
         topic.append(spark.sql(f"SELECT {key} AS id, {time} AS day, array(struct({time} AS at)) AS stops"))
     rows = sorted(topic.latest(fresh=True).selectExpr("id", "string(day)", "string(stops[0].at)").collect())

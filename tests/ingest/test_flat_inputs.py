@@ -121,7 +121,7 @@ def test_flat_metadata_beside_a_single_type_key_and_value(lake, parse_rows, writ
         "has no key": {"value": 1, "_tombstone": False},
     }
     rows = parse_rows(list(invalid.values()), "STRING", "INT", policy="ignore").select("problem").collect()
-    lake.create_topic("t", key="STRING", value="INT", config={"unknown.columns": "ignore"})
+    lake.create_topic("t", key="STRING", value="INT", settings={"unknown.columns": "ignore"})
     native = Lake(lake.root).topic("t")
     for (reason, record), row in zip(invalid.items(), rows, strict=True):
         assert reason in row.problem

@@ -19,7 +19,7 @@ NO_REVISION = "has no ordering column rev, so its updates lose to rows that have
 
 @pytest.mark.long
 def test_column_missing_from_a_whole_file_is_reported(lake, write_file):
-    topic = lake.create_topic("t", key=KEY, value=VALUE, config=BY_REVISION)
+    topic = lake.create_topic("t", key=KEY, value=VALUE, settings=BY_REVISION)
     files = {
         "complete": [{"id": 1, "item": None, "rev": 1}, {"id": 2, "qty": 1}],
         "deletes": [{"id": 1, "_tombstone": True}, {"key": {"id": 2}, "value": None}],
@@ -38,7 +38,7 @@ def test_column_missing_from_a_whole_file_is_reported(lake, write_file):
 
 @pytest.mark.long
 def test_fail_rejects_a_parquet_file_with_only_keys(lake, tmp_path):
-    topic = lake.create_topic("t", key="STRING", value="INT", config={"input.hazards": "fail"})
+    topic = lake.create_topic("t", key="STRING", value="INT", settings={"input.hazards": "fail"})
     full, keys = tmp_path / "full.parquet", tmp_path / "only keys.parquet"
     parquet.write_table(pyarrow.table({"key": ["a", "b"], "value": [1, None]}), full)
     parquet.write_table(pyarrow.table({"key": ["a"]}), keys)
@@ -74,7 +74,7 @@ def test_cli_warns_on_stderr_and_in_the_run_report(lake, cli, tmp_path, monkeypa
 def test_missing_column_of_a_wide_topic_is_named(lake):
     names = [f"c{index}" for index in range(70)]
     value = ", ".join(f"{name} BIGINT" for name in names)
-    topic = lake.create_topic("t", key=KEY, value=value, config={"input.hazards": "fail"})
+    topic = lake.create_topic("t", key=KEY, value=value, settings={"input.hazards": "fail"})
     topic.append({"id": 1, "c69": 1})
     with pytest.raises(InvalidRequest, match="The input has no column c61, c62, c69,"):
         topic.append(pyarrow.table({name: [1] for name in ("id", *names[:61], *names[63:69])}))
@@ -158,7 +158,7 @@ def test_leading_zeros_are_reported_by_the_decoder_and_without_spark(lake, write
 
 @pytest.mark.long
 def test_policy_decides_about_doubtful_rows(lake, write_file):
-    topic = lake.create_topic("t", key=KEY, value="item STRING", config={"input.hazards": "fail"})
+    topic = lake.create_topic("t", key=KEY, value="item STRING", settings={"input.hazards": "fail"})
     path = write_file("in.csv", "number,item,op", "007,pen,I", "1,ink,d", "2,ink,d")
     select = "number AS id, item"
     with pytest.raises(InvalidRequest, match="Rows whose op is 'd' look like deletes.*Nothing was written"):

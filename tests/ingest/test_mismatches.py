@@ -16,7 +16,7 @@ def test_the_kind_does_not_depend_on_the_wording(lake, write_file):
 
 @pytest.mark.long
 def test_the_kind_is_neither_stored_nor_shown(lake, write_file):
-    topic = lake.create_topic("t", key="id INT", value="n INT", config={"quality.on.failure": "quarantine"})
+    topic = lake.create_topic("t", key="id INT", value="n INT", settings={"quality.on.failure": "quarantine"})
     topic.append(write_file("a.csv", "id,n", "1,x", "2,1000", ",3"))
     assert sorted(row["reason"] for row in topic.quarantined().collect()) == [
         "INVALID_RECORD: has a key whose fields are all null",

@@ -104,6 +104,6 @@ def test_variant_null_becomes_sql_null(lake: Lake) -> None:
         "value.v IS NULL", "value.l[1] IS NULL", "value.m['x'] IS NULL", "to_json(value.m['y'])", "value.i"
     )
     assert [tuple(row) for row in frame.collect()] == [(True, True, True, "[null]", 1)]
-    strict = lake.create_topic("strict", key="STRING", value="VARIANT", config={"tombstone.strict": "true"})
+    strict = lake.create_topic("strict", key="STRING", value="VARIANT", settings={"tombstone.strict": "true"})
     with pytest.raises(InvalidRecords, match="null value without the tombstone flag"):
         strict.append([{"key": "a", "value": None}])

@@ -45,7 +45,7 @@ def to_records(rows):
 
 
 def create_topic(lake):
-    topic = lake.create_topic("t", key="id STRING", value="code INT, zip BIGINT, at TIMESTAMP", config=CONFIG)
+    topic = lake.create_topic("t", key="id STRING", value="code INT, zip BIGINT, at TIMESTAMP", settings=CONFIG)
     topic.append(pyarrow.Table.from_pylist(to_records(STORED)))
     topic.configure({"input.hazards": "fail"})
     return topic
@@ -89,7 +89,7 @@ def test_both_writers_name_the_row_and_the_value(lake, write_csv):
 def test_padded_composite_key_in_json(lake, write_file):
     """The check joins on the parsed key. If Spark traces it back to the text, planning runs out of memory."""
     key = "site STRING, aisle STRING, shelf STRING, day DATE"
-    topic = lake.create_topic("t", key=key, value="count INT", config={"input.hazards": "fail"})
+    topic = lake.create_topic("t", key=key, value="count INT", settings={"input.hazards": "fail"})
     rows = [{"site": site, "aisle": "2", "shelf": "C", "day": DAY, "count": 1} for site in ("A1", "A1 ")]
     path = write_file("in.json", *map(json.dumps, rows))
     (hazard,) = reject(topic.append, path).details["hazards"]
@@ -126,7 +126,7 @@ def test_the_advised_mappings_give_the_right_rows(lake, write_csv):
 @pytest.mark.long
 def test_messages_and_record_timestamps(lake, write_file):
     config = {"compaction.strategy": "timestamp", "inferred.columns": "*", "input.hazards": "fail"}
-    topic = lake.create_topic("t", key="id INT", value="qty INT", config=config)
+    topic = lake.create_topic("t", key="id INT", value="qty INT", settings=config)
     frame = lake.spark.sql("""SELECT binary('017') AS key, binary('{"qty": 1}') AS value""")
     assert "'017' becomes 17" in str(reject(topic.append, frame, decode={"value": "json"}))
     path = write_file("in.json", '{"id": "017", "qty": 1}')
@@ -151,7 +151,7 @@ def test_a_clean_batch_costs_no_job(lake, write_file):
 
 @pytest.mark.long
 def test_a_total_is_suspicious_but_not_a_company_of_that_name(lake, write_file):
-    topic = lake.create_topic("t", key="id STRING", value="city STRING, qty INT", config={"input.hazards": "fail"})
+    topic = lake.create_topic("t", key="id STRING", value="city STRING, qty INT", settings={"input.hazards": "fail"})
     path = write_file("in.csv", "id,city,qty", "Total,Paris,1", "Eni,,2", "Grand Total,,3")
     error = reject(topic.append, path)
     assert error.problem.startswith(f"{path}, line 4: id is 'Grand Total'")

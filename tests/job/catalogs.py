@@ -52,7 +52,7 @@ class Orders:
 
     @classmethod
     def create(cls, lake, inbox, **config):
-        lake.create_topic("orders", key="id BIGINT", value="status STRING", config={"publish.table": True, **config})
+        lake.create_topic("orders", key="id BIGINT", value="status STRING", settings={"publish.table": True, **config})
         inbox.mkdir()
         return cls(lake, inbox)
 

@@ -84,7 +84,7 @@ def test_java_is_tuned_for_a_brief_run_up_to_about_a_million_rows(tmp_path, name
 def test_idle_runs_notice_what_becomes_due(lake, clock, tmp_path):
     config = {"segment.ms": 2 * HOUR, "delete.retention.ms": 3 * HOUR, "maintenance.interval.ms": 10 * HOUR}
     topic, source = (
-        lake.create_topic("t", key="STRING", value="STRING", config=config),
+        lake.create_topic("t", key="STRING", value="STRING", settings=config),
         DirectorySource(str(tmp_path / "in")),
     )
     idle = ([], False)

@@ -42,7 +42,7 @@ def test_nightly_runs_and_status_page(lake: Lake, clock: Clock, cli: Callable[..
         key="STRING",
         value="STRING",
         partitions=2,
-        config={"segment.ms": DAY, "max.snapshot.interval.ms": 2 * DAY},
+        settings={"segment.ms": DAY, "max.snapshot.interval.ms": 2 * DAY},
     )
     source = DirectorySource(str(tmp_path / "in"))
     for night in range(3):
@@ -86,7 +86,7 @@ def test_nightly_runs_and_status_page(lake: Lake, clock: Clock, cli: Callable[..
 def test_thirty_timer_cycles(lake: Lake, cli: Callable[..., CliResult], tmp_path: Path) -> None:
     """Start one process at a time, as a systemd timer does, while files arrive at random."""
     config = {"max.snapshot.interval.ms": 60_000, "segment.bytes": 4000, "min.cleanable.dirty.ratio": 0.3}
-    topic = lake.create_topic("orders", key="STRING", value="STRING", partitions=2, config=config)
+    topic = lake.create_topic("orders", key="STRING", value="STRING", partitions=2, settings=config)
     toml = tmp_path / "lakelog.toml"
     toml.write_text(
         'root = "./lake"\n[session]\nmaster = "local[2]"\nmemory = "1g"\n[topics.orders]\nsources = ["./in"]\n'

@@ -53,7 +53,7 @@ def test_runs_over_several_nights(lake: Lake, clock: Clock, tmp_path: Path) -> N
         "max.compaction.lag.ms": 3 * DAY,
         "min.cleanable.dirty.ratio": 1,
     }
-    topic = lake.create_topic("orders", key="STRING", value="STRING", config={**config, "maintenance.interval.ms": 0})
+    topic = lake.create_topic("orders", key="STRING", value="STRING", settings={**config, "maintenance.interval.ms": 0})
     source = DirectorySource(str(tmp_path / "in"))
     files = {"report": tmp_path / "run.json", "metrics": tmp_path / "lakelog.prom"}
     write(tmp_path / "in", "1.ndjson", "a", "b")
@@ -295,7 +295,7 @@ def test_snapshot_and_clean_failures(lake: Lake, clock: Clock, monkeypatch: pyte
     from lakelog.snapshots import take
 
     topic = lake.create_topic(
-        "orders", key="STRING", value="STRING", config={"max.snapshot.interval.ms": DAY, "segment.ms": DAY}
+        "orders", key="STRING", value="STRING", settings={"max.snapshot.interval.ms": DAY, "segment.ms": DAY}
     )
     topic.append([{"key": "a", "value": "1"}, {"key": "a", "value": "2"}])
     clock.tick(2 * DAY)

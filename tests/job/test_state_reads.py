@@ -73,7 +73,7 @@ def test_runs_stay_within_their_job_budgets(place, request, spark, tmp_path, mon
 
 
 def test_values_that_are_handed_on_equal_those_in_the_tables(catalog, clock, tmp_path, monkeypatch):
-    catalog.create_topic("orders", key="id BIGINT", value="status STRING", partitions=2, config={"segment.ms": 5000})
+    catalog.create_topic("orders", key="id BIGINT", value="status STRING", partitions=2, settings={"segment.ms": 5000})
     orders = Orders(catalog, tmp_path)
     source = DirectorySource(str(tmp_path))
     log = orders.topic.log

@@ -112,7 +112,7 @@ def test_topics_that_are_audited_at_once_get_their_own_verdicts(lake, tmp_path):
     for name, value, limit in (("low", 1, 5), ("high", 10, 50)):
         rule = stock("expect_column_max_to_be_between", column="value", min_value=value, max_value=limit)
         suites = write(tmp_path / "suites", name, table=[rule])
-        topic = lake.create_topic(name, key="INT", value="INT", config={"quality.suites": suites})
+        topic = lake.create_topic(name, key="INT", value="INT", settings={"quality.suites": suites})
         topic.append([{"key": 1, "value": value}])
 
     reports = lake.run(config, parallel=2)

@@ -85,7 +85,7 @@ def build_query(mark, view, type_name):
 def create_topic(lake, type_name, order_by, **settings):
     config = {"history.keep": True, "tombstone.unversioned": "win_by_offset", "input.hazards": "ignore", **settings}
     config |= {"compaction.strategy": "column", "compaction.strategy.column": order_by}
-    return lake.create_topic("tiers", key="id INT", value=f"tier STRING, changed {type_name}, seq INT", config=config)
+    return lake.create_topic("tiers", key="id INT", value=f"tier STRING, changed {type_name}, seq INT", settings=config)
 
 
 @pytest.mark.parametrize(

@@ -37,7 +37,7 @@ def assert_attached(spark, view):
 
 
 def test_views_follow_a_widening_and_keep_what_users_attached(spark, shop):
-    topic = shop.create_topic("t", key="id INT", value='price INT COMMENT "It\'s net", rev INT', config=BY_REV)
+    topic = shop.create_topic("t", key="id INT", value='price INT COMMENT "It\'s net", rev INT', settings=BY_REV)
     views = [f"{shop.root}.t{suffix}" for suffix in ("", "_fresh", "_history")]
     mine = f"{shop.root}.mine"
     spark.sql(f"CREATE OR REPLACE VIEW {views[0]} (id COMMENT 'From the shop', price) AS SELECT 1 AS id, 2 AS price")
@@ -97,7 +97,7 @@ def test_a_wide_table_has_statistics_for_its_times_but_no_more_text(spark, lake)
     texts = ", ".join(f"c{index} STRING" for index in range(35))
     config = {**BY_REV, "compaction.strategy.column": "rev,c34", "publish.table": True}
     config["publish.time.column"] = "_published_at"
-    topic = lake.create_topic("t", key="id INT", value=f"flag BOOLEAN, {texts}, rev INT", config=config)
+    topic = lake.create_topic("t", key="id INT", value=f"flag BOOLEAN, {texts}, rev INT", settings=config)
     topic.append([{"id": 1, "c34": "ann@example.com", "rev": 1}])
     version = topic.merge().version
     published = TableRef(path=topic.publish().table)

@@ -44,7 +44,7 @@ def topic(request, spark, tmp_path, monkeypatch):
         root = str(tmp_path / "lake") if place == "path" else stack.enter_context(create_schema(spark))
         session = stack.enter_context(connect_to(spark)) if place == "connect" else spark
         topic = Lake(session, root).create_topic(
-            "t", key="id INT", value="rev INT", order_by="rev", config={"deletion.vectors": True}
+            "t", key="id INT", value="rev INT", order_by="rev", settings={"deletion.vectors": True}
         )
         topic.append([{"id": 1, "rev": 1}, {"id": 2, "rev": 1}])
         topic.merge()
@@ -154,7 +154,7 @@ def test_partitions_buckets_and_key_fields_of_many_types(lake, monkeypatch):
         "`a.b` STRING": "if(id % 4 = 0, NULL, 'x')",
     }
     config = {"deletion.vectors": True, "silver.buckets": 2, "publish.table": True}
-    topic = lake.create_topic("t", key=", ".join(fields), value="n BIGINT, rev INT", partitions=3, config=config)
+    topic = lake.create_topic("t", key=", ".join(fields), value="n BIGINT, rev INT", partitions=3, settings=config)
     keys = [f"{sql} AS {field.split()[0]}" for field, sql in fields.items()]
     prefer_keys(monkeypatch)
     for rev, numbers in enumerate([(0, 12), (4, 16)]):

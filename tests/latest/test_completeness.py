@@ -27,7 +27,7 @@ def plan(topic):
 @pytest.mark.long
 @pytest.mark.parametrize("reader", ["spark", pytest.param("", id="delta-rs")])
 def test_skipped_files_stop_the_merge(lake, monkeypatch, reader):
-    topic = lake.create_topic("t", key="INT", value="STRING", config={"deletion.vectors": True})
+    topic = lake.create_topic("t", key="INT", value="STRING", settings={"deletion.vectors": True})
     write(topic, 1, 2, 3)
     topic.merge()
     (stored,) = list_data_files(lake.spark, topic.silver, "bucket=0")
@@ -73,7 +73,7 @@ def test_rows_that_another_commit_removed_are_no_damage(lake):
 
 @pytest.mark.long
 def test_records_that_lakelog_removed_are_no_damage(lake):
-    topic = lake.create_topic("t", key="INT", value="STRING", config={"deletion.vectors": True})
+    topic = lake.create_topic("t", key="INT", value="STRING", settings={"deletion.vectors": True})
     writer = Lake(lake.root, clock=lake.clock).topic("t")
     write(writer, 1, 2)
     topic.snapshot("first")

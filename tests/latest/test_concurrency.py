@@ -184,7 +184,7 @@ def test_repair_of_missing_table_does_not_undo_concurrent_changes(
     topic.merge()
     shutil.rmtree(topic.silver.path or "")
     if lost == "another topic's":
-        lake.create_topic("u", key="STRING", value="a INT", config={"compaction.strategy": "timestamp"})
+        lake.create_topic("u", key="STRING", value="a INT", settings={"compaction.strategy": "timestamp"})
         shutil.copytree(Path(lake.root, "u", "silver"), topic.silver.path or "")
 
     def repair_and_go_on() -> None:
@@ -208,7 +208,7 @@ def test_repair_of_missing_table_does_not_undo_concurrent_changes(
 )
 def test_repair_during_pending_rule_change(lake: Lake, before: dict[str, str], after: dict[str, str]) -> None:
     """Versions remembered under the old rule have a different type and must be ignored."""
-    topic = lake.create_topic("t", key="STRING", value="at TIMESTAMP, n INT", config=before)
+    topic = lake.create_topic("t", key="STRING", value="at TIMESTAMP, n INT", settings=before)
 
     def put(key: str, number: int) -> None:
         value = {"at": f"2026-01-0{number}T00:00:00Z", "n": number}
@@ -284,7 +284,7 @@ def test_column_added_meanwhile_keeps_its_values(lake: Lake, monkeypatch: pytest
     """A merge or a publish that has loaded the earlier types would drop the values of the new column for good."""
     set_table_size(monkeypatch, size)
     config = {"publish.table": True, "deletion.vectors": True}
-    topic, other = lake.create_topic("t", key="id INT", value="a INT", config=config), lake.topic("t")
+    topic, other = lake.create_topic("t", key="id INT", value="a INT", settings=config), lake.topic("t")
     topic.append([{"id": 1, "a": 1}])
     topic.merge()
     topic.publish()

@@ -24,7 +24,7 @@ FINAL_ROWS = [(0, 2), (2, 2), (3, 1), (4, 1), (5, 1)]
 def play(lake, config, *, has_feed=False):
     """Merge the loads, check the rows, and return the plans of each merge."""
     config = {"silver.buckets": 2, "publish.table": True, **config}
-    topic = lake.create_topic("t", key="shop STRING, id INT", value="rev INT", order_by="rev", config=config)
+    topic = lake.create_topic("t", key="shop STRING, id INT", value="rev INT", order_by="rev", settings=config)
     if has_feed:
         table_properties.change(lake.spark, topic.silver, {"delta.enableChangeDataFeed": "true"})
     writer = Lake(lake.root, clock=lake.clock).topic("t")

@@ -37,7 +37,7 @@ def append_with_timestamps(topic: Topic, **values: tuple[int, str | None]) -> No
 
 def test_expired_delete_below_restored_log_start_is_not_missing(lake: Lake) -> None:
     """The delete is below the log start, outside every segment, so the log does not record its expiry."""
-    topic = lake.create_topic("t", key="STRING", value="STRING", config=AT_ONCE)
+    topic = lake.create_topic("t", key="STRING", value="STRING", settings=AT_ONCE)
     append_records(topic, k="1", a="1")
     append_records(topic, k=None)
     topic.snapshot("s", keep="9 days")
@@ -55,7 +55,7 @@ def test_expired_delete_below_restored_log_start_is_not_missing(lake: Lake) -> N
 def test_key_rewritten_after_its_delete_expired_verifies(lake: Lake) -> None:
     """The base snapshot still has the delete, whose timestamp is later than the new record's."""
     config = {**VERSIONED, "tombstone.version.retention.ms": 0}
-    topic = lake.create_topic("t", key="STRING", value="STRING", config=config)
+    topic = lake.create_topic("t", key="STRING", value="STRING", settings=config)
     append_with_timestamps(topic, k=(1, "1"))
     append_with_timestamps(topic, k=(10, None))
     topic.snapshot("s", keep="9 days")
@@ -76,7 +76,7 @@ def test_key_rewritten_after_its_delete_expired_verifies(lake: Lake) -> None:
 def test_delete_removed_only_from_the_log_still_applies(lake: Lake, monkeypatch: pytest.MonkeyPatch) -> None:
     """Cleaning is interrupted between its two commits while the log has a late record for the key."""
     topic = lake.create_topic(
-        "t", key="STRING", value="STRING", config={**VERSIONED, "tombstone.version.retention.ms": -1}
+        "t", key="STRING", value="STRING", settings={**VERSIONED, "tombstone.version.retention.ms": -1}
     )
     append_with_timestamps(topic, k=(10, "10"), a=(1, "1"))
     append_with_timestamps(topic, k=(20, None))

@@ -91,7 +91,7 @@ def test_timestamp_strategy_matches_plain_python(repository: str, lake: Lake) ->
         late += rank < expected.get(record["key"], rank)
         expected[record["key"]] = max(rank, expected.get(record["key"], rank))
     assert late, "this history has late records, or the test shows nothing"
-    topic = lake.create_topic("files", config={"compaction.strategy": "timestamp"}, **TYPES)
+    topic = lake.create_topic("files", settings={"compaction.strategy": "timestamp"}, **TYPES)
     topic.append(str(DATA / repository / "records.ndjson.gz"))
     topic.merge()
     rows = topic.rows().select("key", "offset", "tombstone", "value.commit", "value.blob").collect()
@@ -112,7 +112,7 @@ def test_shuffled_history_with_header_versions_matches_git_trees(repository: str
     history = load_history(repository)
     chance = random.Random(20260506)
     config = {"compaction.strategy": "header", "compaction.strategy.header": "line"}
-    topic = lake.create_topic("files", partitions=len(history.points), config=config, **TYPES)
+    topic = lake.create_topic("files", partitions=len(history.points), settings=config, **TYPES)
     shuffled = {}
     for index, (count, _) in enumerate(history.points):
         shuffled[index] = [

@@ -8,7 +8,7 @@ from lakelog.errors import IncompleteHistoryWarning
 
 @pytest.mark.long
 def test_kept_history_survives_cleaning_but_not_erasure(lake, cli):
-    topic = lake.create_topic("t", key="STRING", value="INT", config={"history.keep": True})
+    topic = lake.create_topic("t", key="STRING", value="INT", settings={"history.keep": True})
     native = Lake(lake.root, clock=topic.clock).topic("t")
     native.append([{"key": key, "value": value} for key in ("ann", "bob") for value in (1, 2)])
     cleaned = cli(f"--root {lake.root} clean t --roll")

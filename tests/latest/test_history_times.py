@@ -78,7 +78,7 @@ def test_dumps_with_a_time_column_need_no_flag(spark, here, clock):
     spark.sql(f"CREATE SCHEMA {lake.root}")
     value = "plan STRING, updated_at TIMESTAMP"
     config = {"history.keep": True, "input.hazards": "ignore"}
-    topic = lake.create_topic("plans", key="id INT", value=value, order_by="updated_at", config=config)
+    topic = lake.create_topic("plans", key="id INT", value=value, order_by="updated_at", settings=config)
     first = "2023-03-01T00:00:00Z"
 
     def sync(day, *lines):
@@ -109,7 +109,7 @@ def test_dumps_with_a_time_column_need_no_flag(spark, here, clock):
 @pytest.mark.parametrize("strategy", ["offset", "timestamp"])
 def test_a_revert_moves_a_kept_record_to_the_next_dump(lake, here, clock, strategy):
     config = {**TIMES, "compaction.strategy": strategy}
-    topic = lake.create_topic("plans", key="id INT", value="plan STRING", config=config)
+    topic = lake.create_topic("plans", key="id INT", value="plan STRING", settings=config)
     for day, lines in {1: ["1,a", "2,a"], 3: ["1,b"], 7: ["1,b"], 9: ["1,c"]}.items():
         clock.now += 1000
         topic.sync(str(write_day(here, day, "id,plan", *lines)))
@@ -145,7 +145,7 @@ def test_files_of_changes_in_arrival_order(spark, cli, here):
 @pytest.mark.long
 @pytest.mark.required
 def test_files_with_revisions_through_both_writers(lake, here):
-    topic = lake.create_topic("plans", key="id INT", value="plan STRING, rev INT", order_by="rev", config=TIMES)
+    topic = lake.create_topic("plans", key="id INT", value="plan STRING, rev INT", order_by="rev", settings=TIMES)
 
     def write_parquet(day, *rows):
         table = pyarrow.Table.from_pylist([dict(zip(("id", "plan", "rev"), row, strict=True)) for row in rows])
@@ -172,7 +172,7 @@ def test_debezium_gives_its_commit_times(lake, here):
         return json.dumps({"op": op, **sides, "source": source, "ts_ms": to_ms(20)}) + "\n"
 
     ordering = {"compaction.strategy": "header", "compaction.strategy.header": "source.position"}
-    topic = lake.create_topic("plans", key="id INT", value="plan STRING", config=TIMES | ordering)
+    topic = lake.create_topic("plans", key="id INT", value="plan STRING", settings=TIMES | ordering)
     events = [("c", "a", 10, 1), ("u", "b", 20, 3), ("d", "b", 30, 5), ("u", "b", 20, 3), ("c", "c", 40, 9)]
     # These updates change none of the topic's columns.
     events += [("u", "a", 15, 2), ("u", "c", 50, 11)]
@@ -239,7 +239,7 @@ def test_a_history_table_without_times_also_gets_each_overwrite(lake, here):
         write_deltalake(here / "source", pyarrow.table({"id": [1], "plan": [plan]}), mode="overwrite")
 
     overwrite("a")
-    lake.create_topic("plans", key="id BIGINT", value="plan STRING", config={"publish.history.table": True})
+    lake.create_topic("plans", key="id BIGINT", value="plan STRING", settings={"publish.history.table": True})
     source = {"table": str(here / "source"), "removed_rows": "delete", "reload_without_feed": True}
     config = {"topics": {"plans": {"sources": [source]}}}
     lake.run(config)

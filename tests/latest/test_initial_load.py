@@ -54,7 +54,7 @@ def generate_history(seed: int, keys: int, records: int) -> list[dict[str, Any]]
 @pytest.mark.parametrize("rule", RULES)
 def test_fast_path_matches_regular_merge(lake: Lake, monkeypatch: pytest.MonkeyPatch, rule: str) -> None:
     topic = lake.create_topic(
-        "t", key="STRING", value="version BIGINT, payload STRING", partitions=2, config=RULES[rule]
+        "t", key="STRING", value="version BIGINT, payload STRING", partitions=2, settings=RULES[rule]
     )
     # Many keys with one record; then keys with many records.
     topic.append(generate_history(1, keys=60, records=60))
@@ -112,7 +112,7 @@ def test_fast_path_is_guarded_in_first_merge_and_rebuild(
     set_table_size(monkeypatch, "large")
     monkeypatch.setattr(initial_load, "SINGLE_TASK_MAX_RECORDS", 10)
     config = {**COLUMN, "silver.buckets": 3, "deletion.vectors": vectors}
-    topic = lake.create_topic("t", key="STRING", value="version BIGINT, payload STRING", partitions=3, config=config)
+    topic = lake.create_topic("t", key="STRING", value="version BIGINT, payload STRING", partitions=3, settings=config)
     topic.append(generate_history(3, keys=20, records=50))
     other, write, raced = lake.topic("t"), tables.replace, []
 

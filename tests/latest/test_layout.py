@@ -38,7 +38,7 @@ def merge_numbers(topic, numbers, value, key="STRING"):
 
 def load(lake, key="STRING", config=None):
     """Create a topic whose keys are even numbers that arrive out of order."""
-    topic = lake.create_topic("t", key=key, value="INT", config=config)
+    topic = lake.create_topic("t", key=key, value="INT", settings=config)
     merge_numbers(topic, [2 * (index * 247 % KEYS) for index in range(KEYS)], 0, key)
     return topic
 

@@ -14,7 +14,7 @@ CASES = {
     "barriers": (
         "id INT, part STRING",
         ["n AS id", "if(n % 3 = 0, NULL, concat('é$', n % 4)) AS part"],
-        {"order_by": "rev", "config": {"tombstone.unversioned": "win_by_offset", "silver.buckets": 4}},
+        {"order_by": "rev", "settings": {"tombstone.unversioned": "win_by_offset", "silver.buckets": 4}},
     ),
     "column": (
         "day DATE, price DECIMAL(9, 2)",

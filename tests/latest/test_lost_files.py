@@ -247,7 +247,7 @@ def is_shared_with_version(topic: Topic, file: Path, version: int) -> bool:
 def test_missing_old_deletion_vector_is_not_damage(lake, cli, monkeypatch) -> None:
     """Spark's error names the data file, which still exists."""
     set_table_size(monkeypatch, "large")
-    topic = lake.create_topic("orders", key="STRING", value="STRING", config={"deletion.vectors": True})
+    topic = lake.create_topic("orders", key="STRING", value="STRING", settings={"deletion.vectors": True})
     topic.append([{"key": str(number), "value": "1"} for number in range(500)])
     topic.merge()
     silver = Path(lake.root, "orders", "silver")

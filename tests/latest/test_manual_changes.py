@@ -21,7 +21,7 @@ pytestmark = pytest.mark.long
 
 @pytest.mark.parametrize("vectors", [False, True])
 def test_duplicate_key_is_reported_and_blocks_merges(lake: Lake, vectors: bool) -> None:
-    topic = lake.create_topic("t", key="STRING", value="STRING", config={"deletion.vectors": vectors})
+    topic = lake.create_topic("t", key="STRING", value="STRING", settings={"deletion.vectors": vectors})
     append_records(topic, a="1", b="1")
     old = topic.merge().version
     silver = topic.silver.sql()
@@ -44,7 +44,7 @@ def test_duplicate_key_is_reported_and_blocks_merges(lake: Lake, vectors: bool) 
 
 def test_repair_deduplicates_remembered_versions(lake: Lake) -> None:
     config = {**CLEANED, "delete.retention.ms": 0, "compaction.strategy": "column", "compaction.strategy.column": "v"}
-    topic = lake.create_topic("t", key="STRING", value="v INT", config={**config, "tombstone.unversioned": "lose"})
+    topic = lake.create_topic("t", key="STRING", value="v INT", settings={**config, "tombstone.unversioned": "lose"})
     topic.append([{"key": "k", "value": {"v": 5}}, {"key": "a", "value": {"v": 1}}])
     topic.append([{"key": "k", "value": {"v": 7}, "tombstone": True}])
     topic.merge()
@@ -64,7 +64,7 @@ def test_repair_deduplicates_remembered_versions(lake: Lake) -> None:
 
 def test_versions_and_timestamps_are_compared(lake: Lake) -> None:
     config = {"compaction.strategy": "column", "compaction.strategy.column": "v"}
-    topic = lake.create_topic("t", key="STRING", value="v INT", config=config)
+    topic = lake.create_topic("t", key="STRING", value="v INT", settings=config)
     topic.append([{"key": key, "value": {"v": 5}} for key in "abcd"])
     topic.merge()
     # Silver's versions are widened by the next merge.
@@ -153,7 +153,7 @@ def test_diverged_epoch_is_detected_at_the_log_start(lake: Lake) -> None:
 @pytest.mark.parametrize("how", ["INSERT OVERWRITE {0} SELECT * FROM {0} VERSION AS OF {1}", "CREATE OR REPLACE TABLE"])
 def test_overwrite_with_old_version_counts_as_rollback(lake: Lake, how: str) -> None:
     """Key k was deleted, and its tombstone is no longer in the log."""
-    topic = lake.create_topic("t", key="STRING", value="STRING", config={**CLEANED, "delete.retention.ms": 0})
+    topic = lake.create_topic("t", key="STRING", value="STRING", settings={**CLEANED, "delete.retention.ms": 0})
     append_records(topic, k="1", a="1")
     old = topic.merge().version
     append_records(topic, k=None)
@@ -184,7 +184,7 @@ def test_overwrite_with_old_version_counts_as_rollback(lake: Lake, how: str) -> 
 @pytest.mark.parametrize("how", ["restore", "RESTORE"])
 def test_rollback_on_a_cleaned_log_verifies(lake: Lake, how: str) -> None:
     """The cleaner relied on records that the rollback removed from the latest table."""
-    topic = lake.create_topic("t", key="STRING", value="STRING", config=CLEANED)
+    topic = lake.create_topic("t", key="STRING", value="STRING", settings=CLEANED)
     append_records(topic, a="1", b="1")
     topic.snapshot("s", keep="9 days")
     append_records(topic, a="2")
@@ -282,7 +282,7 @@ def test_tombstone_expired_since_snapshot_is_not_missing(lake: Lake, rule: str) 
     """The base snapshot still contains the tombstone."""
     config = {**CLEANED, "delete.retention.ms": 0, "tombstone.version.retention.ms": -1}
     config |= {"compaction.strategy": "column", "compaction.strategy.column": "v"} if rule == "column" else {}
-    topic = lake.create_topic("t", key="STRING", value="v INT", config=config)
+    topic = lake.create_topic("t", key="STRING", value="v INT", settings=config)
     topic.append([{"key": "k", "value": {"v": 1}}, {"key": "a", "value": {"v": 1}}])
     topic.append([{"key": "k", "value": {"v": 2}, "tombstone": True}])
     topic.snapshot("with", keep="9 days")

@@ -44,7 +44,7 @@ def list_data_files(lake: Lake, version: int) -> dict[str, set[str]]:
 def test_merge_rewrites_only_changed_files(lake: Lake, vectors: bool, monkeypatch: pytest.MonkeyPatch) -> None:
     set_table_size(monkeypatch, "small")
     topic = lake.create_topic(
-        "t", key="STRING", value="payload STRING, version BIGINT", config={**COLUMN, "deletion.vectors": vectors}
+        "t", key="STRING", value="payload STRING, version BIGINT", settings={**COLUMN, "deletion.vectors": vectors}
     )
     topic.append(make_records(*[(f"k{index}", 100 + index) for index in range(50)]))
     first = topic.merge()
@@ -76,7 +76,7 @@ def test_merge_rewrites_only_changed_files(lake: Lake, vectors: bool, monkeypatc
 
 def test_stale_merge_writes_nothing(lake: Lake) -> None:
     """The guard is part of the statement, so it detects a concurrent merge regardless of cached state."""
-    topic = lake.create_topic("t", key="STRING", value="payload STRING, version BIGINT", partitions=2, config=COLUMN)
+    topic = lake.create_topic("t", key="STRING", value="payload STRING, version BIGINT", partitions=2, settings=COLUMN)
     topic.append([{**record, "partition": index % 2} for index, record in enumerate(make_records(("a", 1), ("b", 1)))])
     before = read_progress(topic.log)
     merged = topic.merge()
@@ -104,7 +104,7 @@ def test_stale_merge_writes_nothing(lake: Lake) -> None:
 def test_winners_are_broadcast_only_if_small(lake: Lake, monkeypatch: pytest.MonkeyPatch) -> None:
     """The limit must count bytes as well as rows, or wide rows would exhaust the driver's memory."""
     topic = lake.create_topic(
-        "t", key="STRING", value="payload STRING, version BIGINT", config={**COLUMN, "deletion.vectors": True}
+        "t", key="STRING", value="payload STRING, version BIGINT", settings={**COLUMN, "deletion.vectors": True}
     )
     topic.append(make_records(*[(f"k{index}", 1) for index in range(20)]))
     topic.merge()
@@ -149,7 +149,7 @@ def test_merge_retries_if_overtaken_before_its_transaction(
 ) -> None:
     """Another merge commits between planning and execution. All write paths must detect it."""
     config = {**COLUMN, "deletion.vectors": vectors}
-    topic = lake.create_topic("t", key="STRING", value="payload STRING, version BIGINT", config=config)
+    topic = lake.create_topic("t", key="STRING", value="payload STRING, version BIGINT", settings=config)
     topic.append(make_records(("a", 1), ("b", 1), ("c", 1)))
     topic.merge()
     table_properties.change(lake.spark, topic.silver, CHANGE_FEED if way == "merge" else {})
@@ -177,7 +177,7 @@ def test_merge_retries_if_overtaken_before_its_transaction(
 @pytest.mark.long
 def test_commit_metadata_matches_control_rows(lake: Lake) -> None:
     """Progress comes from the latest commit after a merge, and from the rows after a RESTORE or other commit."""
-    topic = lake.create_topic("t", key="STRING", value="payload STRING, version BIGINT", partitions=2, config=COLUMN)
+    topic = lake.create_topic("t", key="STRING", value="payload STRING, version BIGINT", partitions=2, settings=COLUMN)
     seen = {}
     for number in range(3):
         noted = read_progress(topic.log)
@@ -234,7 +234,7 @@ def test_rounded_offset_bounds_rarely_change() -> None:
 @pytest.mark.long
 def test_rebuild_keeps_partitioning(lake: Lake) -> None:
     """Covers an unchanged rule, a new version type, and a table that has lost its partitioning."""
-    topic = lake.create_topic("t", key="STRING", value="v BIGINT, w INT", config={"silver.buckets": 3})
+    topic = lake.create_topic("t", key="STRING", value="v BIGINT, w INT", settings={"silver.buckets": 3})
     topic.append([{"key": str(number), "value": {"v": 1, "w": 2}} for number in range(20)])
     topic.merge()
     topic.merge(rebuild=True)

@@ -166,7 +166,7 @@ def test_an_error_of_both_plans_is_not_blamed_on_the_cheaper(settings):
 def published(lake):
     """A published topic with deletion vectors, and a writer that needs no Spark."""
     config = {"publish.table": True, "deletion.vectors": True, "publish.deletion.vectors": True}
-    topic = lake.create_topic("t", key="id INT", value="rev INT", order_by="rev", config=config)
+    topic = lake.create_topic("t", key="id INT", value="rev INT", order_by="rev", settings=config)
     writer = Lake(lake.root, clock=lake.clock).topic("t")
     writer.append([{"id": key, "rev": 1} for key in (1, 2, 3)])
     topic.merge()

@@ -46,8 +46,8 @@ def count_data_files(topic):
 @pytest.mark.parametrize(
     "shape",
     [
-        pytest.param({"config": CONFIG}, id="one partition"),
-        pytest.param({"partitions": 3, "config": CONFIG | {"silver.buckets": 4}}, id="buckets"),
+        pytest.param({"settings": CONFIG}, id="one partition"),
+        pytest.param({"partitions": 3, "settings": CONFIG | {"silver.buckets": 4}}, id="buckets"),
     ],
 )
 def test_small_and_large_plans_agree(lake, tmp_path, monkeypatch, shape):
@@ -107,7 +107,7 @@ def test_nested_values_and_old_times_survive_the_small_plans(lake, spark, tmp_pa
             for odd in (0, 1)
         ]
         ddl = ", ".join(f"`{name}` {kind}" for name, kind in batches[0].dtypes[1:])
-        topic = lake.create_topic("t", key="id BIGINT", value=ddl, config=CONFIG)
+        topic = lake.create_topic("t", key="id BIGINT", value=ddl, settings=CONFIG)
         for number, rows in enumerate(batches):
             rows.coalesce(1).write.parquet(str(tmp_path / str(number)))
             next((tmp_path / str(number)).glob("*.parquet")).rename(inbox / f"{number}.parquet")
@@ -139,7 +139,7 @@ def test_a_small_merge_that_another_overtakes_writes_nothing(lake, monkeypatch):
 @pytest.mark.long
 @pytest.mark.parametrize("step", [(direct_insert, "try_insert"), (small_merge, "commit")], ids=["insert", "merge"])
 def test_other_operations_come_just_before_a_small_commit(lake, tmp_path, step):
-    topic = lake.create_topic("t", key="id INT", value="note STRING", config={"delete.retention.ms": 0})
+    topic = lake.create_topic("t", key="id INT", value="note STRING", settings={"delete.retention.ms": 0})
     other = lake.topic("t")
     inbox = tmp_path / "in"
     inbox.mkdir()

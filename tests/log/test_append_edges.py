@@ -35,7 +35,7 @@ SWAPPED: dict[str, dict[str, Any]] = {
 def test_file_replaced_after_validation_is_rejected(
     what: str, lake: Lake, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    topic = lake.create_topic("swapped", key="STRING", value="STRING", config={"max.message.bytes": 50})
+    topic = lake.create_topic("swapped", key="STRING", value="STRING", settings={"max.message.bytes": 50})
     path = tmp_path / "a.parquet"
     full = {"key": ["a", "b"], "value": ["1", "2"], **{name: [None, None] for name in ("partition", "expected_offset")}}
     schema = pyarrow.schema(

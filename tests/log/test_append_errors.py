@@ -24,7 +24,7 @@ if TYPE_CHECKING:
 def text(shared_lake: Lake) -> Topic:
     """Create a string topic with one record, a small size limit and a timestamp window."""
     config = {"max.message.bytes": 30, "message.timestamp.after.max.ms": 1000}
-    topic = shared_lake.create_topic("text", key="STRING", value="STRING", partitions=2, config=config)
+    topic = shared_lake.create_topic("text", key="STRING", value="STRING", partitions=2, settings=config)
     topic.append([{"key": "first", "value": "1", "partition": 0}])
     topic.merge()
     return topic
@@ -189,7 +189,7 @@ def test_invalid_setting_is_rejected_before_creation(shared_lake: Lake, text: To
     for config, word in bad:
         _assert_rejected(
             text,
-            lambda config=config: shared_lake.create_topic("never", config=config),
+            lambda config=config: shared_lake.create_topic("never", settings=config),
             InvalidConfig,
             word,
             name="INVALID_CONFIG",

@@ -271,12 +271,12 @@ def test_external_writer_is_reported(spark, lake: Lake, topic: Topic) -> None:
 
 @pytest.mark.long
 def test_conditional_append_settings(lake: Lake) -> None:
-    off = lake.create_topic("off", key="STRING", value="STRING", config={"check.expected.offsets": False})
+    off = lake.create_topic("off", key="STRING", value="STRING", settings={"check.expected.offsets": False})
     appended = off.append(make_records("a", expected_offset=77), expected_offset={0: 99})
     assert (appended.offsets, appended.expected_offsets_checked) == ({0: (0, 1)}, False)
     with pytest.raises(InvalidRequest, match=r"check\.expected\.offsets"):
         CommitLog(off)
-    per_key = lake.create_topic("keys", key="STRING", value="STRING", config={"check.expected.offsets.scope": "key"})
+    per_key = lake.create_topic("keys", key="STRING", value="STRING", settings={"check.expected.offsets.scope": "key"})
     per_key.append(make_records("a", "b"))
     before = read_versions(lake.root, "keys")
     with pytest.raises(
@@ -286,7 +286,7 @@ def test_conditional_append_settings(lake: Lake) -> None:
     assert (mismatch.value.expected, mismatch.value.actual, read_versions(lake.root, "keys")) == (1, 2, before)
     assert per_key.append(make_records("c", expected_offset=7), expected_offset={0: 2}).offsets == {0: (2, 3)}
     with pytest.raises(InvalidConfig, match="partition, key"):
-        lake.create_topic("bad", config={"check.expected.offsets.scope": "table"})
+        lake.create_topic("bad", settings={"check.expected.offsets.scope": "table"})
     with pytest.raises(OffsetOutOfRange):
         off.read(0, 5)
 
@@ -295,7 +295,7 @@ def test_conditional_append_settings(lake: Lake) -> None:
 def test_late_record_counts_for_per_key_check_until_cleaned(lake: Lake) -> None:
     """The request fails before cleaning and succeeds afterwards. The record at offset 0 wins throughout."""
     config = {"compaction.strategy": "timestamp", "check.expected.offsets.scope": "key"}
-    topic = lake.create_topic("t", key="STRING", value="STRING", config=config)
+    topic = lake.create_topic("t", key="STRING", value="STRING", settings=config)
     topic.append(make_records("a", timestamp=2000))
     topic.append([*make_records("a", timestamp=1000), *make_records("z", timestamp=1000)])
     topic.merge()

@@ -72,7 +72,7 @@ def test_overwritten_log_is_reported(lake: Lake) -> None:
 
 @pytest.mark.long
 def test_validation_setting_change_aborts_append(lake: Lake, monkeypatch: pytest.MonkeyPatch) -> None:
-    topic = lake.create_topic("t", key="STRING", value="STRING", config={"check.expected.offsets": False})
+    topic = lake.create_topic("t", key="STRING", value="STRING", settings={"check.expected.offsets": False})
     for setting, append in (
         ("check.expected.offsets", lambda: topic.append([make_record("a")], expected_offset={0: 7})),
         ("tombstone.strict", lambda: topic.append([{"key": "a", "value": None}])),
@@ -107,7 +107,7 @@ def test_append_sees_settings_changed_before_it_reads_the_log(
 @pytest.mark.long
 def test_header_encoding_change_aborts_append(lake: Lake, monkeypatch: pytest.MonkeyPatch) -> None:
     config = {"compaction.strategy": "header", "compaction.strategy.header": "v", "compaction.header.invalid": "reject"}
-    topic = lake.create_topic("t", key="STRING", value="STRING", config=config)
+    topic = lake.create_topic("t", key="STRING", value="STRING", settings=config)
     run_before_first_call(
         monkeypatch, staging, "stage_request", lambda: lake.topic("t").configure({"compaction.header.encoding": "text"})
     )

@@ -51,7 +51,7 @@ def lose_acknowledgement(
 def create_gated_topic(lake: Lake, folder: Path, failure: str) -> Topic:
     suites = write(folder / failure, failure, append=[POSITIVE])
     return lake.create_topic(
-        failure, key="STRING", value="INT", config={"quality.suites": suites, "quality.on.failure": failure}
+        failure, key="STRING", value="INT", settings={"quality.suites": suites, "quality.on.failure": failure}
     )
 
 

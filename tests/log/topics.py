@@ -12,7 +12,7 @@ from tests.conftest import CONNECT
 
 
 def create_orders(lake: Lake, partitions: int = 2, **config: Any) -> Topic:
-    return lake.create_topic("orders", key="STRING", value="STRING", partitions=partitions, config=config)
+    return lake.create_topic("orders", key="STRING", value="STRING", partitions=partitions, settings=config)
 
 
 def append_records(topic: Topic, *pairs: tuple[int, str, str | None], **kwargs: Any) -> None:

@@ -27,7 +27,7 @@ def write(topic, records, **options):
 
 @pytest.mark.long
 def test_the_command_renames_drops_converts_and_repartitions(lake, cli):
-    old = lake.create_topic("old", key="id INT", value="name STRING, fax STRING, rev INT", config=BY_REV)
+    old = lake.create_topic("old", key="id INT", value="name STRING, fax STRING, rev INT", settings=BY_REV)
     records = [{"id": key, "name": f"n{rev}", "rev": rev} for rev in (2, 3, 1) for key in range(4)]
     write(old, [*records, {"id": 0, "rev": 5, "_tombstone": True}], token="load")
     options = "--select 'id AS code, name AS label, rev AS revision' --key 'code STRING' --partitions 3"
@@ -49,7 +49,7 @@ def test_the_command_renames_drops_converts_and_repartitions(lake, cli):
 
 @pytest.fixture(scope="module")
 def source(shared_lake):
-    topic = shared_lake.create_topic("source", key="id STRING", value="name STRING, rev INT", config=BY_REV)
+    topic = shared_lake.create_topic("source", key="id STRING", value="name STRING, rev INT", settings=BY_REV)
     rows = [("a", "1", 9), ("a", "x", 10), ("A", "2", 1)]
     write(topic, [{"id": key, "name": name, "rev": rev} for key, name, rev in rows])
     return topic
@@ -72,7 +72,7 @@ def source(shared_lake):
         ({"select": "id, nam, rev"}, InvalidRequest, "Its columns are id, name, rev"),
         ({"select": "*, upper(name) AS name"}, InvalidRequest, "name twice"),
         ({"select": "id, explode(array(name, name)) AS name, rev"}, InvalidRequest, "invalid select"),
-        ({"config": {"compaction.strategy": "offset"}}, InvalidConfig, "keeps the ordering rule"),
+        ({"settings": {"compaction.strategy": "offset"}}, InvalidConfig, "keeps the ordering rule"),
         ({"partitions": 0}, InvalidConfig, "from 1 to 10000"),
     ],
 )
@@ -110,7 +110,7 @@ def test_remembered_deletes_and_truncated_rows_survive(lake, config):
         return {"key": key, "value": {"rev": rev, "minor": 0}, "headers": [["seq", rev]], **fields}
 
     settings = {**config, "delete.retention.ms": 0}
-    old = lake.create_topic("old", key="INT", value="rev INT, minor INT", config=settings)
+    old = lake.create_topic("old", key="INT", value="rev INT, minor INT", settings=settings)
     write(old, [build(1, 1), build(2, 1), build(2, 5, tombstone=True)])
     old.roll()
     old.clean(force=True)
@@ -151,7 +151,7 @@ def test_no_file_loads_twice_after_a_copy_or_an_import(lake, tmp_path):
 @pytest.mark.long
 def test_an_interrupted_copy_resumes_and_takes_over_the_published_table(lake, tmp_path, monkeypatch):
     table = str(tmp_path / "published")
-    old = lake.create_topic("old", key="id INT", value="name STRING", config={"publish.table": table})
+    old = lake.create_topic("old", key="id INT", value="name STRING", settings={"publish.table": table})
     write(old, [{"id": 1, "name": "Ana"}])
     old.merge()
     old.publish()

@@ -15,7 +15,7 @@ pytestmark = pytest.mark.long
 
 
 def test_records_without_a_key_are_copied(lake):
-    old = lake.create_topic("old", key="id INT", value="n INT", partitions=2, config={"cleanup.policy": "delete"})
+    old = lake.create_topic("old", key="id INT", value="n INT", partitions=2, settings={"cleanup.policy": "delete"})
     keys = [{"id": 1}, None, None]
     write(old, [{"key": key, "value": {"n": n}, "partition": n % 2} for n, key in enumerate(keys)])
     lake.copy_topic("old", "new", key="id STRING", partitions=1)

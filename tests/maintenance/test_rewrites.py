@@ -101,7 +101,7 @@ def large_tables(monkeypatch):
 
 
 def create_orders(lake, settings=SETTINGS):
-    topic = lake.create_topic("t", key="id BIGINT", value="rev INT, note STRING", order_by="rev", config=settings)
+    topic = lake.create_topic("t", key="id BIGINT", value="rev INT, note STRING", order_by="rev", settings=settings)
     change(topic, 0, range(ROWS))
     return topic
 

@@ -153,7 +153,7 @@ def test_damaged_export_is_rejected(spark: SparkSession, tmp_path: Path) -> None
 @pytest.mark.soak
 def test_import_of_cleaned_log_verifies(lake: Lake, tmp_path: Path) -> None:
     """The clean removed records after the snapshot, which the exported batch rows still count."""
-    topic = lake.create_topic("t", key="STRING", value="STRING", config={"min.cleanable.dirty.ratio": 0})
+    topic = lake.create_topic("t", key="STRING", value="STRING", settings={"min.cleanable.dirty.ratio": 0})
     append_records(topic, a="1")
     topic.snapshot("s", keep="90 days")
     for value in ("2", "3", "4"):

@@ -287,7 +287,7 @@ class Behaviors:
         properties = "'delta.enableIcebergCompatV3' = 'true', 'delta.universalFormat.enabledFormats' = 'iceberg'"
         spark.sql(f"CREATE TABLE {table} (id BIGINT) USING delta TBLPROPERTIES ({properties})")
         value = "status STRING, revision BIGINT"
-        topic = self.lake.create_topic("parcels", key="id BIGINT", value=value, config={"publish.table": table})
+        topic = self.lake.create_topic("parcels", key="id BIGINT", value=value, settings={"publish.table": table})
         write(topic, {1: "new", 2: "new", 3: "new", 4: "new"})
         topic.publish()
         address = [spark.conf.get(f"spark.sql.catalog.{catalog}.uri"), catalog, f"{schema}.iceberg"]

@@ -132,7 +132,7 @@ def test_without_a_clone_a_constrained_column_is_widened(user, tmp_path):
     get_state(user).platform.can_clone = False
     user.conf.set(SHUFFLE_PARTITIONS, "1")
     lake = Lake(user, str(tmp_path / "lake"))
-    topic = lake.create_topic("t", key="id BIGINT", value="n INT", config={"publish.table": True})
+    topic = lake.create_topic("t", key="id BIGINT", value="n INT", settings={"publish.table": True})
     table = f"delta.`{topic.publish().table}`"
     user.sql(f"ALTER TABLE {table} ADD CONSTRAINT positive CHECK (n > 0)")
     topic.configure(value="n BIGINT")

@@ -39,7 +39,7 @@ def test_wrong_result_skips_only_dependent_steps(broken_lake):
 
 def test_scratch_topic_inherits_only_platform_settings(broken_lake):
     list(run_self_test(broken_lake))
-    overridden = broken_lake.create_topic.call_args.kwargs["config"]
+    overridden = broken_lake.create_topic.call_args.kwargs["settings"]
     assert set(SETTINGS) - set(overridden) == {"deletion.vectors", "scratch.directory", "merge.plan"}
 
 

@@ -79,7 +79,7 @@ def test_adopt_a_table_and_replicate_a_database_into_it(serverless, scratch, tmp
     rows = spark.sql("SELECT * FROM VALUES (2, 21), (3, 30) t(ID, POINTS)")
     rows.write.jdbc(f"{url};create=true", "CUSTOMERS", properties={"driver": DERBY_DRIVER})
 
-    serverless.adopt("crm", table, key_columns=["ID"], config=scratch)
+    serverless.adopt("crm", table, key_columns=["ID"], settings=scratch)
     report = run(serverless, "crm", [JdbcSource(JdbcConnection(url, driver=DERBY_DRIVER), "CUSTOMERS")])
 
     assert report.error is None

@@ -110,7 +110,7 @@ def test_timestamps_are_found_when_the_default_type_has_no_zone(spark, tmp_path,
         # Only the merge and the publish of a large table look for ranges of keys.
         lower_limits(monkeypatch)
         topic = Lake(session, root).create_topic(
-            "readings", key="taken TIMESTAMP_LTZ", value="level INT", config={"publish.table": True}
+            "readings", key="taken TIMESTAMP_LTZ", value="level INT", settings={"publish.table": True}
         )
         for level in (0, 1):
             topic.append([{"taken": time, "level": level} for time in times[level : level + 2]])
@@ -156,7 +156,7 @@ def test_repair_empties_the_latest_table_despite_dynamic_overwrites(lake, spark)
 
 @pytest.mark.long
 def test_run_records_expire_in_a_table_that_only_spark_compacts(lake, spark, clock, monkeypatch):
-    topic = lake.create_topic("t", key="id INT", value="item STRING", config={"maintenance.interval.ms": 0})
+    topic = lake.create_topic("t", key="id INT", value="item STRING", settings={"maintenance.interval.ms": 0})
     runs = runs_table.get_runs_table(lake.root).sql()
     spark.sql(f"ALTER TABLE {runs} SET TBLPROPERTIES (delta.enableDeletionVectors = true)")
     run_lazily(lake)

@@ -57,7 +57,7 @@ class Model:
 def create_model(lake, **settings):
     config = {"compaction.strategy": "column", "compaction.strategy.column": "revision", **settings}
     value = "revision INT, tags MAP<STRING, INT>"
-    return Model(lake.create_topic("t", key="INT", value=value, partitions=2, config=config))
+    return Model(lake.create_topic("t", key="INT", value=value, partitions=2, settings=config))
 
 
 def apply_feed(copy, feed):

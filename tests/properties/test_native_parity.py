@@ -215,7 +215,7 @@ def read_stored(spark, topic):
 def test_sequences_of_appends(lake, tmp_path, clock, scope, steps):
     config = {"segment.bytes": 100, "check.expected.offsets.scope": scope, "producer.id.expiration.ms": 6000}
     value = "amount INT, at TIMESTAMP, tags ARRAY<STRING>, note STRING"
-    topic = lake.create_topic("t", key="STRING", value=value, partitions=2, config=config)
+    topic = lake.create_topic("t", key="STRING", value=value, partitions=2, settings=config)
     native = Lake(str(shutil.copytree(lake.root, tmp_path / "twin")), clock=clock).topic("t")
     first = [{"key": key, "value": {"at": TIME}, "headers": [["h", 1]], "partition": 0} for key in "ab"]
     requests = [(first, {"token": "first"})] * 2

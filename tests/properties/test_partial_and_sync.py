@@ -88,7 +88,7 @@ def draw_updates(generator, model, *, ignore_nulls=False, partial=True):
 
 
 def create_topic(lake, rule):
-    return lake.create_topic("t", key="INT", value="a INT, b INT, v INT", partitions=2, config=RULES[rule])
+    return lake.create_topic("t", key="INT", value="a INT, b INT, v INT", partitions=2, settings=RULES[rule])
 
 
 def read_live(topic):

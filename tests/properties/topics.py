@@ -22,7 +22,7 @@ def create_topic(
     """Create a topic with the given rule and shape."""
     settings = {**kind.config, **shape.config, **(config or {})}
     return lake.create_topic(
-        f"t{next(_names)}", key=shape.key, value=kind.value, partitions=partitions, config=settings
+        f"t{next(_names)}", key=shape.key, value=kind.value, partitions=partitions, settings=settings
     )
 
 

@@ -23,7 +23,7 @@ def create_plans(lake, *, current=False, history=True, partitions=1, **settings)
     config |= {name.replace("_", "."): value for name, value in settings.items()}
     value = "plan STRING, seats INT, since DATE"
     return lake.create_topic(
-        "plans", key="id BIGINT", value=value, order_by="since", partitions=partitions, config=config
+        "plans", key="id BIGINT", value=value, order_by="since", partitions=partitions, settings=config
     )
 
 

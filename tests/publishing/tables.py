@@ -20,7 +20,7 @@ BOOKKEEPING = (
 
 def create_customers(lake, published=True, *, name="customers", value="email STRING", partitions=1, **settings):
     config = {"publish.table": published, **{key.replace("_", "."): text for key, text in settings.items()}}
-    return lake.create_topic(name, key="id BIGINT", value=value, partitions=partitions, config=config)
+    return lake.create_topic(name, key="id BIGINT", value=value, partitions=partitions, settings=config)
 
 
 def put(topic, **emails):

@@ -68,7 +68,7 @@ def test_keys_that_the_table_would_change_are_rejected(lake, spark, tmp_path):
         "stock",
         key="region STRING, code STRING",
         value="shelf STRING, size STRUCT<width: INT>",
-        config={"publish.table": path},
+        settings={"publish.table": path},
     )
     size = {"width": 1}
     write(stock, {"region": "", "code": "a", "shelf": "s", "size": size})
@@ -104,7 +104,7 @@ def test_a_table_that_cannot_follow_is_refused_before_anything_changes(lake, spa
         spark.sql(f"CREATE TABLE delta.`{tmp_path}/{number}` ({columns}) USING delta")
         with pytest.raises(Refused, match=problem):
             topic.configure({"publish.table": f"{tmp_path}/{number}"})
-    declared = lake.create_topic("declared", key="id INT", value="n INT", config={"publish.table": f"{tmp_path}/0"})
+    declared = lake.create_topic("declared", key="id INT", value="n INT", settings={"publish.table": f"{tmp_path}/0"})
     with pytest.raises(Refused, match="its column n is bigint"):
         declared.publish()
     assert DeltaTable(tmp_path / "0").version() == 0
@@ -236,7 +236,7 @@ def test_declared_comments_reach_the_table(lake, tmp_path):
         "prices",
         key="id INT COMMENT 'The item\\'s number'",
         value="net INT COMMENT 'In EUR', tax STRUCT<rate: INT COMMENT 'Percent'>",
-        config={"publish.table": True},
+        settings={"publish.table": True},
     )
     prices.publish()
     assert read_comments(prices) == {"id": "The item's number", "net": "In EUR", "tax": None}
@@ -290,7 +290,7 @@ def test_an_identity_column_survives_a_new_key_and_an_added_column(lake, spark, 
     builder = SparkTable.create(spark).location(path).addColumn("sk", "BIGINT", generatedAlwaysAs=IdentityGenerator())
     builder.addColumn("id", "INT").addColumn("n", "INT").execute()
     spark.sql(f"INSERT INTO delta.`{path}` (id, n) VALUES (1, 1)")
-    lake.adopt("items", path, key_columns="id", config={"unknown.columns": "add"})
+    lake.adopt("items", path, key_columns="id", settings={"unknown.columns": "add"})
     topic, before = lake.topic("items"), spark.read.format("delta").load(path).collect()
 
     with pytest.raises(Refused, match="sk is an identity column"):
@@ -306,7 +306,7 @@ def test_an_identity_column_survives_a_new_key_and_an_added_column(lake, spark, 
 def test_the_time_column_does_not_overwrite_a_column_of_the_user(lake, spark, tmp_path):
     rows = spark.sql("SELECT 1 AS id, 'a' AS name, TIMESTAMP '2020-01-01' AS seen")
     rows.write.format("delta").save(str(tmp_path / "table"))
-    lake.adopt("t", tmp_path / "table", key_columns="id", config={"publish.time.column": "seen"})
+    lake.adopt("t", tmp_path / "table", key_columns="id", settings={"publish.time.column": "seen"})
     topic = lake.topic("t")
     with pytest.raises(Refused, match="would overwrite the table's own column seen"):
         topic.publish()
@@ -322,7 +322,7 @@ def test_the_time_column_does_not_overwrite_a_column_of_the_user(lake, spark, tm
 @long
 def test_an_import_takes_over_the_table_of_its_original_on_request(lake, spark, tmp_path):
     config = {"publish.table": str(tmp_path / "table")}
-    original = lake.create_topic("t", key="id INT", value="n INT", config=config)
+    original = lake.create_topic("t", key="id INT", value="n INT", settings=config)
     original.append([{"id": 1, "n": 1}])
     original.merge()
     original.publish()

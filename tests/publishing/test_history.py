@@ -111,7 +111,7 @@ def test_a_current_table_is_recognized_without_a_spark_job(lake, spark):
 
 @pytest.mark.long
 def test_a_key_and_a_value_without_fields_have_periods_between_offsets(lake):
-    topic = lake.create_topic("flags", key="STRING", value="STRING", config={"publish.history.table": True})
+    topic = lake.create_topic("flags", key="STRING", value="STRING", settings={"publish.history.table": True})
     for value in ("on", "off"):
         topic.append([{"key": "dark mode", "value": value}])
         topic.merge()
@@ -271,7 +271,7 @@ def test_dated_dumps_give_periods_with_an_open_end_and_a_revert_removes_one(lake
 
 @pytest.mark.long
 def test_the_preview_of_a_revert_counts_the_periods_that_later_dumps_keep(lake, tmp_path, cli):
-    plans = lake.create_topic("plans", key="id INT", value="plan STRING", config={"history.time": True})
+    plans = lake.create_topic("plans", key="id INT", value="plan STRING", settings={"history.time": True})
     plans.configure({"publish.history.table": True})
     for number, lines in {1: "1,a 2,a 3,a 4,a 5,a", 3: "1,b 2,a 5,a", 5: "1,b 2,a 4,a 5,a"}.items():
         path = tmp_path / f"plans-2024-01-0{number}.csv"

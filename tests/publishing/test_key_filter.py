@@ -64,7 +64,7 @@ def test_the_filter_finds_keys_of_every_type_and_stays_out_of_the_history(spark,
         select_rows(session, 0, ROWS, rev=1).writeTo(name).append()
         lake = Lake(session, root)
         config = {**ALL_VECTORS, "scratch.directory": (tmp_path / "scratch").as_uri()}
-        lake.adopt("stock", table, key_columns=list(KEYS), order_by="rev", config=config)
+        lake.adopt("stock", table, key_columns=list(KEYS), order_by="rev", settings=config)
         stock = lake.topic("stock")
         newer = select_rows(session, ROWS // 2, ROWS + 10, rev=3)
         # Adding zero turns -0.0 into 0.0, which is the same key.

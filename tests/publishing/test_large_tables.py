@@ -169,7 +169,7 @@ def test_an_adopted_table_with_many_key_types_is_filtered_and_sorted(lake, spark
     )
     spark.sql(f"INSERT INTO {name} SELECT {', '.join(keys.values())}, n FROM (SELECT int(id) AS n FROM range(6))")
     definition = describe(spark, name)
-    lake.adopt("stock", table, key_columns=key_columns, config={"publish.layout": "key"})
+    lake.adopt("stock", table, key_columns=key_columns, settings={"publish.layout": "key"})
     stock = lake.topic("stock")
     stock.append(stock.latest().filter("qty < 5").selectExpr("shop_name", *key_columns[1:], "qty + 10 AS qty"))
     stock.merge()

@@ -17,7 +17,7 @@ def build_row(key, rev, note="a", *, tombstone=False):
 def test_only_rising_versions_skip_the_comparison_of_values(lake, monkeypatch):
     set_table_size(monkeypatch, "large")
     config = {**ALL_VECTORS, "publish.table": True}
-    topic = lake.create_topic("t", key="id INT", value="rev INT, note STRING", order_by="rev", config=config)
+    topic = lake.create_topic("t", key="id INT", value="rev INT, note STRING", order_by="rev", settings=config)
     statements = []
     merge = tables.merge
     monkeypatch.setattr(tables, "merge", lambda *a, **options: statements.append(options) or merge(*a, **options))

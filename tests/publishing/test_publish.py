@@ -251,7 +251,7 @@ def test_a_publish_that_is_overtaken_corrects_itself(lake, monkeypatch):
 
 @pytest.mark.long
 def test_topic_without_live_rows_is_published(lake):
-    customers = lake.create_topic("customers", key="id INT", value="name STRING", config={"publish.table": True})
+    customers = lake.create_topic("customers", key="id INT", value="name STRING", settings={"publish.table": True})
     customers.append({"key": {"id": 1}, "tombstone": True})
     customers.merge()
     assert summarize(customers.publish()) == ("rewrite", 0, 0, 0)

@@ -23,7 +23,7 @@ def test_readers_get_the_readme_table(lake, spark, tmp_path):
         "orders",
         key="order_id BIGINT",
         value="status STRING, updated_at TIMESTAMP",
-        config={"compaction.strategy": "column", "compaction.strategy.column": "updated_at", "publish.table": True},
+        settings={"compaction.strategy": "column", "compaction.strategy.column": "updated_at", "publish.table": True},
     )
 
     def load(*changes):

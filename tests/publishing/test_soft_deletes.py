@@ -23,7 +23,9 @@ DAY_MS = 86_400_000
 
 def create_topic(lake, flag="gone", *, value="name STRING, rev INT", order_by="rev", partitions=1, config=None):
     settings = {"publish.table": True, SETTING: flag, **(config or {})}
-    return lake.create_topic("t", key="id INT", value=value, order_by=order_by, partitions=partitions, config=settings)
+    return lake.create_topic(
+        "t", key="id INT", value=value, order_by=order_by, partitions=partitions, settings=settings
+    )
 
 
 def put(key, name, rev):

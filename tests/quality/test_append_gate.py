@@ -50,7 +50,7 @@ def create_topic(lake: Lake, folder: Path, *append: dict[str, Any], name: str = 
         name,
         key="INT",
         value="status STRING, amount INT",
-        config={"quality.suites": suites, "quality.on.failure": "quarantine", **config},
+        settings={"quality.suites": suites, "quality.on.failure": "quarantine", **config},
     )
 
 

@@ -39,7 +39,7 @@ def test_audit_ignores_concurrent_merge(
 ) -> None:
     """The merge commits before the rows are read in one case, and before the rules run in the other."""
     topic = lake.create_topic(
-        "t", key="STRING", value="INT", config={"quality.suites": write(tmp_path / "suites", "t", table=TABLE)}
+        "t", key="STRING", value="INT", settings={"quality.suites": write(tmp_path / "suites", "t", table=TABLE)}
     )
     other = lake.topic("t")
 
@@ -74,7 +74,7 @@ def test_default_append_rules_only_warn(lake: Lake, tmp_path: Path) -> None:
     """They flag unnamed headers and timestamps outside 1990 to 2200."""
     suites = write(tmp_path / "suites", "t", append=APPEND)
     config = {"quality.suites": suites, "quality.on.failure": "quarantine"}
-    topic = lake.create_topic("t", key="STRING", value="INT", config=config)
+    topic = lake.create_topic("t", key="STRING", value="INT", settings=config)
     frame = lake.spark.sql(
         "SELECT * FROM VALUES ('a', 1, TIMESTAMP '1989-12-31 23:59:59',"
         " array(named_struct('key', 'h', 'value', X'00'))),"

@@ -123,7 +123,7 @@ def test_verdicts_agree(lake, tmp_path, text, rest, outcome):
         "orders",
         key="id BIGINT",
         value="qty LONG, twin LONG, price DECIMAL(10,2), item STRING, doc STRING, at TIMESTAMP, zip INT, gap STRING",
-        config={"quality.suites": write(tmp_path, "orders", append=rules), "unknown.columns": "ignore"},
+        settings={"quality.suites": write(tmp_path, "orders", append=rules), "unknown.columns": "ignore"},
     )
     orders.append(str(path))
     findings = orders.verdicts()[0].findings

@@ -118,7 +118,7 @@ def test_corrupted_history_is_quarantined_and_requeued(
     records, wrong = corrupt_history(true, random.Random(20260506))
     config = {"quality.suites": write(tmp_path / "suites", "history", append=RULES), "quality.on.failure": "quarantine"}
     config |= {"compaction.strategy": strategy, "compaction.strategy.header": "line" if strategy == "header" else ""}
-    topic = lake.create_topic("history", config=config, **TYPES)
+    topic = lake.create_topic("history", settings=config, **TYPES)
     starts = append_history(topic, records, clock, tmp_path)
 
     by_time = {row["time"]: None for row in topic.quarantined().select("time").distinct().orderBy("time").collect()}
@@ -150,7 +150,7 @@ def test_corrupted_history_is_quarantined_and_requeued(
     if strategy == "header":
         assert read_trees(topic)[0] == history.points[-1][1], "git's own tree"
     if strategy != "offset":
-        plain = lake.create_topic("plain", config={**config, "quality.suites": ""}, **TYPES)
+        plain = lake.create_topic("plain", settings={**config, "quality.suites": ""}, **TYPES)
         append_history(plain, true, clock, tmp_path)
         plain.merge()
         gated_rows, theirs = select_rows(lake, topic), select_rows(lake, plain)
@@ -176,7 +176,7 @@ def test_duplicates_fail_only_a_uniqueness_rule(lake: Lake, clock: Clock, tmp_pa
     records = load_history("requests").records[:40]
     twice = [*records[:20], records[7], *records[20:], records[7]]
     config = {"quality.suites": write(tmp_path / "suites", "history", append=RULES), "quality.on.failure": "quarantine"}
-    topic = lake.create_topic("history", config=config, **TYPES)
+    topic = lake.create_topic("history", settings=config, **TYPES)
     assert topic.append(twice[:20]).quarantined == 0
     assert topic.append(twice).quarantined == 0
     assert topic.ends() == {0: 62}

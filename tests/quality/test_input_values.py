@@ -38,7 +38,7 @@ def create(lake, tmp_path):
             "quality.on.failure": on_failure,
             "unknown.columns": "ignore",
         }
-        return lake.create_topic("orders", key="id BIGINT", value="qty INT, at TIMESTAMP", config=config)
+        return lake.create_topic("orders", key="id BIGINT", value="qty INT, at TIMESTAMP", settings=config)
 
     return create_topic
 
@@ -126,7 +126,7 @@ def test_now_at_every_stage(lake, tmp_path, clock):
         "quality.suites": write(tmp_path, "t", append=rules, merge=rules, table=rules),
         "quality.deletes": "exempt",
     }
-    topic = lake.create_topic("t", key="id INT", value="at TIMESTAMP, local TIMESTAMP_NTZ, day DATE", config=config)
+    topic = lake.create_topic("t", key="id INT", value="at TIMESTAMP, local TIMESTAMP_NTZ, day DATE", settings=config)
     topic.append([{"id": 1, "at": GOOD["at"], "local": "2023-11-14T22:00:00", "day": "2023-11-14"}])
     assert topic.merge().inserted == 1
     clock.tick(3_600_000)

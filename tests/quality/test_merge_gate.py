@@ -41,7 +41,7 @@ def make_tombstone(key: int) -> dict[str, Any]:
 def test_failed_merge_can_be_corrected_or_accepted(lake: Lake, tmp_path: Path, clock: Clock) -> None:
     suites = write(tmp_path / "suites", "orders", merge=MERGE)
     orders = lake.create_topic(
-        "orders", key="INT", value="status STRING, amount INT", config={"quality.suites": suites}
+        "orders", key="INT", value="status STRING, amount INT", settings={"quality.suites": suites}
     )
     orders.append([make_record(number) for number in range(4)])
     assert orders.merge().run == orders.verdicts()[0].run
@@ -169,7 +169,7 @@ BROKEN = [
 def test_merge_failures_report_rule_and_keys(lake: Lake, tmp_path: Path, clock: Clock) -> None:
     suites = write(tmp_path / "suites", "orders", merge=[])
     orders = lake.create_topic(
-        "orders", key="INT", value="status STRING, amount INT", config={"quality.suites": suites}
+        "orders", key="INT", value="status STRING, amount INT", settings={"quality.suites": suites}
     )
     orders.append([make_record(number) for number in range(4)])
     orders.merge()
@@ -233,7 +233,7 @@ def test_rebuild_that_loses_keys_is_rejected(lake: Lake, tmp_path: Path, clock: 
     """The older deletes win under the new ordering rule. A rebuild is compared with the table it replaces."""
     suites = write(tmp_path / "suites", "orders", merge=[make_metric_rule("few_lost", "drop_share", max_value=0.5)])
     config = {"quality.suites": suites, "compaction.strategy": "timestamp"}
-    orders = lake.create_topic("orders", key="INT", value="status STRING, amount INT", config=config)
+    orders = lake.create_topic("orders", key="INT", value="status STRING, amount INT", settings=config)
     orders.append([{**make_record(number), "timestamp": clock.now} for number in range(4)])
     orders.append([{**make_tombstone(number), "timestamp": clock.now - 1000} for number in (3, 1, 2)])
     orders.merge()
@@ -270,7 +270,7 @@ def test_acceptance_covers_only_the_rejected_records(
     """After a restore, the same offsets hold different records."""
     suites = write(tmp_path / "suites", "orders", merge=MERGE)
     orders = lake.create_topic(
-        "orders", key="INT", value="status STRING, amount INT", config={"quality.suites": suites}
+        "orders", key="INT", value="status STRING, amount INT", settings={"quality.suites": suites}
     )
     orders.append([make_record(number) for number in range(4)])
     orders.snapshot("s")
@@ -303,7 +303,7 @@ def test_acceptance_covers_only_the_rejected_records(
 def test_audit_result_appears_in_status(lake: Lake, tmp_path: Path, clock: Clock) -> None:
     suites = write(tmp_path / "suites", "orders", table=TABLE)
     orders = lake.create_topic(
-        "orders", key="INT", value="status STRING, amount INT", config={"quality.suites": suites}
+        "orders", key="INT", value="status STRING, amount INT", settings={"quality.suites": suites}
     )
     assert orders.status().last_verdict is None
     orders.append([make_record(1), make_record(2, "shipped"), make_tombstone(3)])

@@ -26,7 +26,7 @@ DAY = 86_400_000
 def create_gated_topic(lake: Lake, folder: Path, **config: Any) -> Topic:
     suites = write(folder / "suites", "t", append=[rows("positive", "_tombstone OR n > 0")])
     config |= {"quality.suites": suites, "quality.on.failure": "quarantine"}
-    return lake.create_topic("t", key="STRING", value="n INT, text STRING", config=config)
+    return lake.create_topic("t", key="STRING", value="n INT, text STRING", settings=config)
 
 
 def make_record(key: str, n: int, text: str = "x") -> dict[str, Any]:

@@ -14,7 +14,7 @@ HASHED = "5ebe2294ecd0e0f08eab7690d2a6ee69"
 
 def create(lake, **settings):
     config = {"quality.on.failure": "quarantine", **{name.replace("_", "."): value for name, value in settings.items()}}
-    return lake.create_topic("people", key="id INT", value="email STRING, age INT", config=config)
+    return lake.create_topic("people", key="id INT", value="email STRING, age INT", settings=config)
 
 
 def write_json(folder):

@@ -27,7 +27,10 @@ class SimulatedCrash(BaseException):
 def create_gated_topic(lake: Lake, folder: Path, name: str = "t", **config: Any) -> Topic:
     suites = write(folder / "suites", name, append=[POSITIVE])
     return lake.create_topic(
-        name, key="STRING", value="INT", config={"quality.suites": suites, "quality.on.failure": "quarantine", **config}
+        name,
+        key="STRING",
+        value="INT",
+        settings={"quality.suites": suites, "quality.on.failure": "quarantine", **config},
     )
 
 

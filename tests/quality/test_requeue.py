@@ -32,7 +32,7 @@ def make_record(key: int | None, status: str = "new", amount: int = 1) -> dict[s
 def create_topic(lake: Lake, folder: Path) -> Topic:
     suites = write(folder / "suites", "orders", append=RULES)
     config = {"quality.suites": suites, "quality.on.failure": "quarantine"}
-    return lake.create_topic("orders", key="INT", value="status STRING, amount INT", config=config)
+    return lake.create_topic("orders", key="INT", value="status STRING, amount INT", settings=config)
 
 
 @pytest.mark.long
@@ -157,7 +157,7 @@ def test_drop_skips_claimed_records(lake: Lake, tmp_path: Path, monkeypatch: pyt
 def test_overwrite_check_is_per_partition(lake: Lake, tmp_path: Path) -> None:
     suites = write(tmp_path / "suites", "orders", append=RULES)
     config = {"quality.suites": suites, "quality.on.failure": "quarantine"}
-    orders = lake.create_topic("orders", key="INT", value="status STRING, amount INT", partitions=2, config=config)
+    orders = lake.create_topic("orders", key="INT", value="status STRING, amount INT", partitions=2, settings=config)
     orders.append([{**make_record(key), "partition": key % 2} for key in range(1, 6)])
     batch = [(0, 1, 1), (1, 2, -1), (0, 1, -1), (1, 2, 1), (0, 3, -1), (1, 4, 1), (1, 4, -1)]
     orders.append(
@@ -178,7 +178,7 @@ def test_overwrite_check_is_per_partition(lake: Lake, tmp_path: Path) -> None:
     words = [f"{number:03b}".translate({48: "a", 49: "A"}) for number in range(1, 8)]
     folder = write(tmp_path / "suites", "words", append=[rows("lower", "key = lower(key)")])
     topic = lake.create_topic(
-        "words", key="STRING", value="INT", partitions=4, config={**config, "quality.suites": folder}
+        "words", key="STRING", value="INT", partitions=4, settings={**config, "quality.suites": folder}
     )
     assert topic.append([{"key": word, "value": number} for number, word in enumerate(words)]).quarantined == 7
     assert len({row["partition"] for row in topic.quarantined().select("partition").collect()}) > 1
@@ -191,7 +191,7 @@ def test_unparseable_record_must_be_fully_replaced(lake: Lake, tmp_path: Path) -
     """Otherwise a string in a numeric field would become a delete, and 1.5 would become 1."""
     suites = write(tmp_path / "suites", "stock", append=[rows("positive", "_tombstone OR value > 0")])
     config = {"quality.suites": suites, "quality.on.failure": "quarantine"}
-    topic = lake.create_topic("stock", key="STRING", value="INT", config=config)
+    topic = lake.create_topic("stock", key="STRING", value="INT", settings=config)
     topic.append([{"key": "kiwi", "value": 7}, {"key": "fig", "value": 9}, {"key": "nut", "value": 1}])
     (tmp_path / "delivery.ndjson").write_text(
         '{"key":"kiwi","value":"many"}\n{"key":"fig","value":1.5}\nno json\n{"key":"nut","value":3,"timestamp":1e18}\n'
@@ -239,7 +239,7 @@ def test_fix_never_rounds_or_truncates(lake: Lake, tmp_path: Path) -> None:
     suites = write(tmp_path / "suites", "prices", append=[rows("positive", "_tombstone OR price > 0")])
     config = {"quality.suites": suites, "quality.on.failure": "quarantine"}
     topic = lake.create_topic(
-        "prices", key="STRING", value="price DECIMAL(10,2), n INT, day DATE, rough DOUBLE", config=config
+        "prices", key="STRING", value="price DECIMAL(10,2), n INT, day DATE, rough DOUBLE", settings=config
     )
     assert topic.append([{"key": "empty", "value": {"price": None, "n": None}}]).quarantined == 1
     write(tmp_path / "suites", "prices", append=[rows("any", "true")])
@@ -288,7 +288,7 @@ def test_fix_never_rounds_or_truncates(lake: Lake, tmp_path: Path) -> None:
 def test_fix_supports_special_column_names(lake: Lake, tmp_path: Path) -> None:
     suites = write(tmp_path / "suites", "odd", append=[rows("positive", "_tombstone OR `a.b` > 0")])
     config = {"quality.suites": suites, "quality.on.failure": "quarantine"}
-    odd = lake.create_topic("odd", key="STRING", value="`a.b` INT, `c``d` INT, `_RAW` STRING", config=config)
+    odd = lake.create_topic("odd", key="STRING", value="`a.b` INT, `c``d` INT, `_RAW` STRING", settings=config)
     assert odd.append([{"key": "k", "value": {"a.b": -5, "c`d": 1, "_RAW": "r"}}]).quarantined == 1
     fix = {"a.b": "abs(`a.b`)", "c`d": "`c``d` + 1", "_RAW": "concat(_raw, '!')"}
     with pytest.raises(InvalidRequest, match="^fix: c`d would be 1.5, which does not fit INT"):
@@ -310,7 +310,7 @@ def test_requeue_ignores_mostly_rules(lake: Lake, tmp_path: Path) -> None:
         append=[rows("positive", "_tombstone OR amount > 0"), {**note, "severity": "critical"}],
     )
     config = {"quality.suites": suites, "quality.on.failure": "quarantine"}
-    orders = lake.create_topic("t", key="INT", value="amount INT, note STRING", config=config)
+    orders = lake.create_topic("t", key="INT", value="amount INT, note STRING", settings=config)
     records = [{"key": key, "value": {"amount": 1, "note": "n"}} for key in range(3)] + [
         {"key": 9, "value": {"amount": -5, "note": None}}
     ]

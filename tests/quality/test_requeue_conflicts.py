@@ -24,8 +24,8 @@ def create_gated_topic(
     lake: Lake, folder: Path, rule: dict[str, Any] = AMOUNT, value: str = "amount INT, at INT", **kwargs: Any
 ) -> Topic:
     suites = write(folder / "suites", "t", append=[rule])
-    config = {"quality.suites": suites, "quality.on.failure": "quarantine", **kwargs.pop("config", {})}
-    return lake.create_topic("t", key="STRING", value=value, config=config, **kwargs)
+    config = {"quality.suites": suites, "quality.on.failure": "quarantine", **kwargs.pop("settings", {})}
+    return lake.create_topic("t", key="STRING", value=value, settings=config, **kwargs)
 
 
 def make_record(key: str, amount: int = 1, at: int | None = None) -> dict[str, Any]:
@@ -65,7 +65,7 @@ def test_later_epoch_is_newer(lake: Lake, tmp_path: Path, clock: Clock) -> None:
 def test_versioned_rule_conflicts_when_offset_decides(lake: Lake, tmp_path: Path, clock: Clock) -> None:
     """Offsets decide against an unversioned delete, and between missing or equal versions."""
     topic = create_gated_topic(
-        lake, tmp_path, config={"compaction.strategy": "column", "compaction.strategy.column": "at"}
+        lake, tmp_path, settings={"compaction.strategy": "column", "compaction.strategy.column": "at"}
     )
     aside = [
         make_record("deleted", -1, 5),

@@ -42,7 +42,7 @@ def save(gxe, tmp_path):
 @pytest.fixture
 def parts(lake, tmp_path):
     config = {"quality.suites": str(tmp_path / "suites"), "unknown.columns": "ignore"}
-    return lake.create_topic("parts", key="id BIGINT", value="item STRING, qty INT", config=config)
+    return lake.create_topic("parts", key="id BIGINT", value="item STRING, qty INT", settings=config)
 
 
 @pytest.fixture
@@ -179,7 +179,7 @@ def test_suite_spells_columns_as_the_file_does(gxe, save, lake, tmp_path):
         gxe.UnexpectedRowsExpectation(unexpected_rows_query="SELECT * FROM {batch} WHERE `Part No` = 13"),
     )
     config = {"quality.suites": str(tmp_path / "suites"), "quality.on.failure": "quarantine"}
-    topic = lake.create_topic("parts", key="part_no INT", value="unit_price_eur INT, item STRING", config=config)
+    topic = lake.create_topic("parts", key="part_no INT", value="unit_price_eur INT, item STRING", settings=config)
     path.write_text(",".join(header) + "\n1,9,bolt\n2,9,nut\n3,5,pin\n")
     assert topic.append(str(path)).quarantined == 1
     assert [row.key.part_no for row in topic.read().orderBy("offset").collect()] == [1, 3]

@@ -245,7 +245,7 @@ lake = Lake(spark, str(folder / "lake"))
 free = lake.create_topic("free", key="STRING", value="INT")
 suites = write(folder / "suites", "gated", append=[rows("positive", "value > 0")], merge=[rows("any", "true")])
 config = {"quality.suites": suites, "quality.on.failure": "quarantine"}
-gated = lake.create_topic("gated", key="STRING", value="INT", config=config)
+gated = lake.create_topic("gated", key="STRING", value="INT", settings=config)
 for topic in (free, gated):
     topic.append([{"key": "a", "value": 1}])
     topic.merge()

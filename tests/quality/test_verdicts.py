@@ -48,7 +48,7 @@ def create_gated_topic(lake: Lake, folder: Path, *append: dict[str, Any], **conf
         "t",
         key="STRING",
         value="INT",
-        config={"quality.suites": write(folder / "suites", "t", append=[*append]), **config},
+        settings={"quality.suites": write(folder / "suites", "t", append=[*append]), **config},
     )
 
 

@@ -34,7 +34,7 @@ def test_two_cleaners_match_one(lake: Lake) -> None:
 @pytest.mark.integration
 def test_cleaner_with_writers_and_merger_loses_nothing(lake: Lake) -> None:
     config = {"segment.bytes": 60, "compaction.strategy": "offset"}
-    topic = lake.create_topic("t", key="STRING", value="STRING", config=config)
+    topic = lake.create_topic("t", key="STRING", value="STRING", settings=config)
     common = {"root": lake.root, "topic": "t"}
     appends = 4
     plans: list[dict[str, Any]] = [

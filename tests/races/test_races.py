@@ -53,7 +53,7 @@ def count_overlaps(lines: Lines) -> int:
 
 def check_conditional_appends(lake: Lake, writers: int, appends: int) -> None:
     # Small segments, so that about every third append rolls.
-    topic = lake.create_topic("t", key="STRING", value="STRING", config={"segment.bytes": 150})
+    topic = lake.create_topic("t", key="STRING", value="STRING", settings={"segment.bytes": 150})
     plans = [
         {"root": lake.root, "topic": "t", "name": f"w{index}", "mode": "conditional", "count": appends}
         for index in range(writers)

@@ -43,7 +43,7 @@ def test_changed_file_is_not_mistaken_for_another_split(lake, tmp_path, monkeypa
 def test_restaged_batch_follows_an_append_that_overtook_it(lake, tmp_path, monkeypatch, stage_batch):
     """Any failure of a write that evaluates rules leads to a second staging, with the log end of the first."""
     suites = write(tmp_path / "suites", "t", append=[rows("filled", "_tombstone OR value <> ''")])
-    topic = lake.create_topic("t", key="STRING", value="STRING", config={"quality.suites": suites})
+    topic = lake.create_topic("t", key="STRING", value="STRING", settings={"quality.suites": suites})
 
     def overtake_and_fail():
         lake.topic("t").append(write_file(tmp_path / "other.parquet", "xy"))

@@ -63,7 +63,7 @@ def session(spark, monkeypatch):
 
 def create_loaded_topic(session, root, value, values, settings):
     config = {"publish.table": True, **settings}
-    topic = Lake(session, str(root)).create_topic("t", key="id INT", value=value, order_by="rev", config=config)
+    topic = Lake(session, str(root)).create_topic("t", key="id INT", value=value, order_by="rev", settings=config)
     topic.append(build_changes(session, 1, 1, values))
     topic.merge()
     topic.publish()

@@ -54,7 +54,7 @@ def select_middle(bed, *columns):
 
 def load(bed, config=None, order_by="rev", rows=None, key="id BIGINT", **options):
     """Create a merged topic, whose log is not in the order of its keys."""
-    topic = bed.lake.create_topic("t", key=key, value=VALUE, order_by=order_by, config=config or {}, **options)
+    topic = bed.lake.create_topic("t", key=key, value=VALUE, order_by=order_by, settings=config or {}, **options)
     topic.append((select_rows(bed, 0, bed.rows) if rows is None else rows).orderBy(F.hash("id")))
     topic.merge()
     return topic
@@ -403,7 +403,7 @@ def maxwell_inserts(bed, measure):
         messages = [build_maxwell("insert", van(key, "old"), position=f"binlog.000001:{offset + key}") for key in keys]
         return topic.append(write_records(bed, name, *messages), decode="maxwell").warnings
 
-    topic = bed.lake.create_topic("t", key="id BIGINT", value="name STRING", config=POSITION_ORDERING)
+    topic = bed.lake.create_topic("t", key="id BIGINT", value="name STRING", settings=POSITION_ORDERING)
     insert("1", range(bed.rows - CHANGES), 100)
     insert("2", range(bed.rows - CHANGES, bed.rows), 100)
     topic.merge()

@@ -36,7 +36,7 @@ def count_repeats(caplog):
 
 
 def create_topic(lake, config=None):
-    return lake.create_topic("t", key="id BIGINT", value="batch INT", config=config)
+    return lake.create_topic("t", key="id BIGINT", value="batch INT", settings=config)
 
 
 def build_batch(spark, batch, first=0):

@@ -60,7 +60,7 @@ def write_files(folder, invalid=()):
 @pytest.mark.long
 def test_offsets_of_an_append_and_a_copy_follow_the_input(lake, spark, tmp_path, monkeypatch):
     topic = lake.create_topic(
-        "t", key="k INT", value="id INT", partitions=3, config={"quality.on.failure": "quarantine"}
+        "t", key="k INT", value="id INT", partitions=3, settings={"quality.on.failure": "quarantine"}
     )
     lower_limits(monkeypatch, SINGLE_TASK_MAX_RECORDS=5)
     invalid = (0, 25, 41, 59)

@@ -48,7 +48,7 @@ def test_a_merge_reads_the_table_twice_and_only_unsorted_input_is_shuffled(spark
     monkeypatch.setattr(compare, "MAX_LISTED_OFFSETS", 0)
     monkeypatch.setattr(layout, "compute_file_rows", lambda *_, **__: FILE_ROWS)
     topic = Lake(session, str(tmp_path)).create_topic(
-        "t", key=f"id {key_type}", value="rev INT", order_by="rev", config={"deletion.vectors": True}
+        "t", key=f"id {key_type}", value="rev INT", order_by="rev", settings={"deletion.vectors": True}
     )
 
     def merge(stride, rev, end=ROWS):
@@ -97,7 +97,7 @@ def test_a_publish_with_deletion_vectors_shuffles_little_more_than_its_changes(s
     lower_limits(monkeypatch, BROADCAST_MAX_ROWS=ROWS // 10, BROADCAST_MAX_BYTES=limits.BROADCAST_MAX_BYTES)
     monkeypatch.setattr(changes, "MAX_FILTERED_CHANGES", 0)
     topic = Lake(session, str(tmp_path)).create_topic(
-        "t", key=f"id {key_type}", value="rev INT", order_by="rev", config={**ALL_VECTORS, "publish.table": True}
+        "t", key=f"id {key_type}", value="rev INT", order_by="rev", settings={**ALL_VECTORS, "publish.table": True}
     )
     key = f"{KEYS[key_type]} AS id"
     topic.append(session.range(ROWS).selectExpr(key, "1 AS rev"))

@@ -62,7 +62,7 @@ def topic(spark, tmp_path, clock, monkeypatch, partitions):
     monkeypatch.setattr(layout, "compute_file_rows", lambda *_, **__: ROWS // TASKS)
     monkeypatch.setattr(changes, "MAX_FILTERED_CHANGES", 0)
     return Lake(session, str(tmp_path / "lake"), clock=clock).create_topic(
-        "t", key="id BIGINT", value="batch INT", partitions=partitions, config={"publish.table": True}
+        "t", key="id BIGINT", value="batch INT", partitions=partitions, settings={"publish.table": True}
     )
 
 

@@ -82,6 +82,6 @@ def test_the_advice_publishes_numbers_and_loses_no_other_text(spark, cli, tmp_pa
 def test_like_and_a_new_column_warn(lake):
     write("1.json", qty=[5, "n/a"])
     with pytest.warns(LakelogWarning, match="VARIANT was chosen for qty, where"):
-        topic = lake.create_topic("t", like="in/1.json", key_columns=["id"], config={"unknown.columns": "add"})
+        topic = lake.create_topic("t", like="in/1.json", key_columns=["id"], settings={"unknown.columns": "add"})
     write("2.json", qty=[5, "n/a"], fee=[1, "n/a"])
     assert any("VARIANT was chosen for fee, where" in warning for warning in topic.append("in/2.json").warnings)

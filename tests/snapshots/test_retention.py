@@ -206,7 +206,7 @@ def test_restore_to_shorter_retention_keeps_needed_commits(lake: Lake, clock: Cl
 @pytest.mark.soak
 def test_rewriting_restore_keeps_current_schema(lake: Lake) -> None:
     config = {"snapshot.retention.ms": 1, "deletion.vectors": True}
-    orders = lake.create_topic("t", key="STRING", value="n INT", partitions=1, config=config)
+    orders = lake.create_topic("t", key="STRING", value="n INT", partitions=1, settings=config)
     orders.append([{"key": "a", "value": {"n": 1}}, {"key": "b", "value": {"n": 1}}])
     orders.merge()
     orders.append([{"key": "b", "value": {"n": 2}}])

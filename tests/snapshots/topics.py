@@ -29,7 +29,7 @@ def create_topic(lake: Lake, **config: Any) -> Topic:
         key="STRING",
         value="STRING",
         partitions=2,
-        config={name.replace("_", "."): v for name, v in config.items()},
+        settings={name.replace("_", "."): v for name, v in config.items()},
     )
 
 
@@ -47,7 +47,7 @@ def read_live(topic: Topic, at: Any = None) -> dict[str, str]:
 def create_with_expired_tombstone(lake: Lake, name: str = "t") -> Topic:
     """Create a topic in which the tombstone of k has expired and silver retains only its version."""
     config = {"compaction.strategy": "timestamp", "min.cleanable.dirty.ratio": "0", "delete.retention.ms": str(DAY)}
-    orders = lake.create_topic(name, key="STRING", value="STRING", config=config)
+    orders = lake.create_topic(name, key="STRING", value="STRING", settings=config)
     orders.append([{"key": key, "value": "old", "timestamp": NOON - 1000} for key in ("k", "a")])
     orders.append([{"key": "k", "value": None, "timestamp": NOON - 100}])
     orders.roll()

@@ -32,7 +32,7 @@ class Inbox:
         if suite:
             settings["quality.suites"] = write(folder.parent / "suites", folder.name, append=list(suite))
         self.topic = lake.create_topic(
-            folder.name, **{"key": "id BIGINT", "value": "qty BIGINT", **types}, config=settings
+            folder.name, **{"key": "id BIGINT", "value": "qty BIGINT", **types}, settings=settings
         )
 
     def deliver(self, name: str, *rows: tuple[int, int]) -> None:

@@ -200,7 +200,7 @@ def test_an_existing_topic_warns_and_keeps_its_rule_until_it_opts_in(spark, cli,
 
 
 def test_an_existing_topic_counts_the_flagged_records_of_an_append(lake):
-    topic = lake.create_topic("t", key="id INT", value="name STRING", config={SETTING: "gone"})
+    topic = lake.create_topic("t", key="id INT", value="name STRING", settings={SETTING: "gone"})
     rows = lake.spark.sql("SELECT * FROM VALUES (1, 'a', true), (2, 'b', true), (3, NULL, true) AS t(id, name, gone)")
     ((text, count),) = topic.append(rows, delete_when="gone").warnings.items()
     assert (VALUES in text, count) == (True, 2)
@@ -239,7 +239,7 @@ def test_change_events_outside_the_filter_stay_out(lake, tmp_path, deliver):
 
 def test_kafka_messages_and_partial_updates(spark, lake):
     settings = {"publish.table": True, SETTING: "gone", VALUES: SOURCE}
-    topic = lake.create_topic("t", key="id INT", value="name STRING, town STRING", config=settings)
+    topic = lake.create_topic("t", key="id INT", value="name STRING, town STRING", settings=settings)
     rows = [(1, "a", False), (2, "b", True), (1, "z", True), (3, "c", False)]
     messages = [
         ("t", 0, offset, b"%d" % key, json.dumps({"name": name, "town": "Ayr", "gone": gone}).encode(), START_MS)

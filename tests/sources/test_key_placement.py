@@ -16,7 +16,7 @@ FROM VALUES
 
 def load(lake, spark, folder, **options):
     config = {"compaction.strategy": "timestamp"}
-    topic = lake.create_topic("stock", key="STRING", value="qty INT", partitions=2, config=config)
+    topic = lake.create_topic("stock", key="STRING", value="qty INT", partitions=2, settings=config)
     (folder / "metadata").write_text('{"id": "query"}')
     BatchAppender(str(folder / "lake"), "stock", str(folder), {"value": "json"}, **options)(spark.sql(MESSAGES), 0)
     topic.merge()

@@ -111,7 +111,7 @@ def test_change_events_and_a_truncate(lake, tmp_path):
 
 
 def test_tombstones_from_kafka(lake, spark):
-    topic = lake.create_topic("t", key="id INT", value="name STRING", partitions=2, config=SETTINGS)
+    topic = lake.create_topic("t", key="id INT", value="name STRING", partitions=2, settings=SETTINGS)
     messages = [(1, b"a"), (2, b"a"), (1, b"b"), (1, None), (9, None), (1, None), (2, None), (2, b"back"), (2, None)]
     rows = [
         ("t", key % 2, offset, b"%d" % key, name and b'{"name": "%s"}' % name, NOON + offset)

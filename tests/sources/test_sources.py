@@ -57,7 +57,7 @@ def test_moved_directory_does_not_load_again(lake: Lake, inbox: Path, tmp_path: 
 
 def test_each_file_is_appended_once(lake: Lake, clock: Clock, inbox: Path) -> None:
     topic = lake.create_topic(
-        "orders", key="STRING", value="STRING", config={"producer.id.expiration.ms": 1000, "segment.ms": DAY}
+        "orders", key="STRING", value="STRING", settings={"producer.id.expiration.ms": 1000, "segment.ms": DAY}
     )
     source = DirectorySource(str(inbox))
     write(inbox, "b.ndjson", "b1", "b2")
@@ -107,7 +107,7 @@ def test_unparseable_file_is_set_aside_with_quarantine(lake: Lake, inbox: Path) 
     suites = write_suite(inbox.parent / "suites", "orders", append=[rows("any", "true")])
     config = {"quality.suites": suites, "quality.on.failure": "quarantine"}
     topic, source = (
-        lake.create_topic("orders", key="STRING", value="STRING", config=config),
+        lake.create_topic("orders", key="STRING", value="STRING", settings=config),
         DirectorySource(str(inbox)),
     )
     (inbox / "a.csv").write_text("key,value\na1,x\na2,x,y\n")

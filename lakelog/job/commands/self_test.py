@@ -177,7 +177,7 @@ class SelfTest:
     def create(self) -> str:
         """Create the scratch topic, overriding the lake-wide defaults that could change the expected results."""
         config = build_default_config() | BY_REVISION
-        self.topic = self.lake.create_topic(self.name, key="id BIGINT", value=VALUE_TYPE, config=config)
+        self.topic = self.lake.create_topic(self.name, key="id BIGINT", value=VALUE_TYPE, settings=config)
         self.topic_uuid = self.topic.uuid
         return f"topic {self.name} in {self.lake.root}, on Spark {self.spark.version}"
 
@@ -249,7 +249,9 @@ class SelfTest:
         event = {"op": "c", "after": {"id": 1, "seen_at": "2026-01-02T03:04:05Z"}, "source": {"lsn": 1}}
         file = self._write_file("events.ndjson", json.dumps({"key": {"id": 1}, "value": event}) + "\n")
         self.other_topics.append(name)
-        topic = self.lake.create_topic(name, key="id BIGINT", value="seen_at TIMESTAMP", config=build_default_config())
+        topic = self.lake.create_topic(
+            name, key="id BIGINT", value="seen_at TIMESTAMP", settings=build_default_config()
+        )
         topic.append(file, decode="debezium")
         seconds = topic.read().selectExpr("unix_seconds(value.seen_at)").collect()
         expect([row[0] for row in seconds], [1_767_323_045])
@@ -391,7 +393,7 @@ class SelfTest:
         config = build_default_config()
         del config["publish.table"]
         self.other_topics.append(name)
-        self.lake.adopt(name, str(self.published), key_columns=["id"], config=config)
+        self.lake.adopt(name, str(self.published), key_columns=["id"], settings=config)
         expect_rows(self.lake.topic(name).latest(), self.rows)
         return "created a topic from an existing table"
 
@@ -400,7 +402,7 @@ class SelfTest:
         name = f"{self.name}_jdbc"
         self.other_topics.append(name)
         value = "SCHEMAID STRING, AUTHORIZATIONID STRING"
-        topic = self.lake.create_topic(name, key="SCHEMANAME STRING", value=value, config=build_default_config())
+        topic = self.lake.create_topic(name, key="SCHEMANAME STRING", value=value, settings=build_default_config())
         source = JdbcSource(JdbcConnection(DERBY_URL, driver=DERBY_DRIVER), "SYS.SYSSCHEMAS")
         had_log = DERBY_LOG.exists()
         try:

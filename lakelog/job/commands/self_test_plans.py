@@ -108,7 +108,7 @@ class PlanTest:
         config = build_default_config() | BY_REVISION | dict.fromkeys(ALL_VECTORS, self.has_vectors)
         self.is_started = True
         self.topic = self.lake.create_topic(
-            self.name, key="id BIGINT", value=VALUE_TYPE, partitions=2, config=config | {"publish.table": True}
+            self.name, key="id BIGINT", value=VALUE_TYPE, partitions=2, settings=config | {"publish.table": True}
         )
         return self.play(first)
 

@@ -23,7 +23,7 @@ def ogg(key, name, file, offset, second):
 
 @pytest.fixture
 def topic(lake):
-    return lake.create_topic("vans", key="id BIGINT", value="name STRING", config=POSITION_ORDERING)
+    return lake.create_topic("vans", key="id BIGINT", value="name STRING", settings=POSITION_ORDERING)
 
 
 @pytest.fixture
@@ -83,7 +83,7 @@ def oracle(change):
 
 def move_name(lake, locate, changes):
     """One transaction takes the name Ace from row 1 and then gives it to row 2, whose Kafka partition is read first."""
-    topic = lake.create_topic("vans", key="name STRING", value="id BIGINT", config=POSITION_ORDERING)
+    topic = lake.create_topic("vans", key="name STRING", value="id BIGINT", settings=POSITION_ORDERING)
     messages = []
     for partition, (key, old, new) in enumerate([(2, "Bee", "Ace"), (1, "Ace", "Cat")]):
         images = {"before": {"id": key, "name": old}, "after": {"id": key, "name": new}}

@@ -145,7 +145,7 @@ def test_maxwell_capture_equals_mysql(lake, tmp_path):
     for number, part in enumerate((lines[:middle], lines[middle:] + lines[last_bootstrap:middle])):
         (tmp_path / f"{number}.ndjson").write_text("\n".join(part), encoding="utf-8")
     for table, value in maxwell_server.VALUES.items():
-        topic = lake.create_topic(table, key="id BIGINT", value=value, config=POSITION_ORDERING)
+        topic = lake.create_topic(table, key="id BIGINT", value=value, settings=POSITION_ORDERING)
         for number in range(2):
             topic.append(tmp_path / f"{number}.ndjson", decode={"value": "maxwell", "table": table})
         topic.merge()

@@ -40,7 +40,7 @@ def write_lines(folder, *messages):
 
 
 def create_vans(lake, name="vans", key="id BIGINT", value="name STRING", **config):
-    return lake.create_topic(name, key=key, value=value, config={**POSITION_ORDERING, **config})
+    return lake.create_topic(name, key=key, value=value, settings={**POSITION_ORDERING, **config})
 
 
 def append(topic, folder, *messages, options=None, **arguments):

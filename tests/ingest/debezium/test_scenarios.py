@@ -62,7 +62,7 @@ def assert_replicated(lake, names, config):
     """Load scenarios into one topic, compare it with PostgreSQL, and return the warnings."""
     columns = {f"{rename_column(name, column)} {ddl}" for name in names for column, _, ddl in list_columns(name)}
     key = "scenario STRING, id BIGINT, region STRING, uuid STRING"
-    topic = lake.create_topic("orders", key=key, value=", ".join(sorted(columns)), config={**config, **ANY_TIME})
+    topic = lake.create_topic("orders", key=key, value=", ".join(sorted(columns)), settings={**config, **ANY_TIME})
     phases, warnings = (defaultdict(list), defaultdict(list)), []
     for name in names:
         messages, (cut,) = read_messages(name), SCENARIOS[name]["cuts"] or [0]
@@ -86,7 +86,7 @@ def assert_replicated(lake, names, config):
 
 def create_topic(lake, rule, **arguments):
     value = "status STRING, updated_at TIMESTAMP"
-    return lake.create_topic("orders", key="id BIGINT", value=value, config={**RULES[rule], **ANY_TIME}, **arguments)
+    return lake.create_topic("orders", key="id BIGINT", value=value, settings={**RULES[rule], **ANY_TIME}, **arguments)
 
 
 def read_statuses(topic):
@@ -155,7 +155,7 @@ def test_truncate_of_an_empty_topic_is_remembered(lake):
 def test_truncate_with_mapping_and_quarantine(lake, tmp_path):
     suites = write(tmp_path, "orders", append=[row_rule("positive", "id > 0")])
     config = {**POSITION_ORDERING, "quality.suites": suites, "quality.on.failure": "quarantine"}
-    topic = lake.create_topic("orders", key="id BIGINT", value="status STRING", config={**config, **ANY_TIME})
+    topic = lake.create_topic("orders", key="id BIGINT", value="status STRING", settings={**config, **ANY_TIME})
     unavailable = build_change("u", 3, 40, "__debezium_unavailable_value")
     messages = [build_change("r", 1, 10), build_change("t", None, 20), build_change("c", 2, 30), unavailable]
     topic.append(
@@ -170,7 +170,7 @@ def test_truncate_with_mapping_and_quarantine(lake, tmp_path):
 def test_run_reports_quarantined_messages_and_added_columns(lake, cli, tmp_path):
     quality = {"quality.suites": write(tmp_path, "orders", append=[]), "quality.on.failure": "quarantine"}
     topic = lake.create_topic(
-        "orders", key="id BIGINT", value="status STRING", config={**quality, "unknown.columns": "add"}
+        "orders", key="id BIGINT", value="status STRING", settings={**quality, "unknown.columns": "add"}
     )
     (tmp_path / "in").mkdir()
     # The update comes first, so there is no value for its placeholder.
@@ -223,7 +223,7 @@ def test_placeholders_of_every_type_equal_postgresql(lake):
     names = ["toast_types", "toast_types_noschema"]
     value = ", ".join(f"{column} {ddl}" for column, _, ddl in list_columns(names[0]))
     config = {**POSITION_ORDERING, **ANY_TIME}
-    topic = lake.create_topic("t", key="scenario STRING, id BIGINT", value=value, config=config)
+    topic = lake.create_topic("t", key="scenario STRING, id BIGINT", value=value, settings=config)
     for messages in zip(*map(read_messages, names), strict=True):
         topic.append(build_records(lake.spark, list(messages), ALL_TABLES))
     for name in names:
@@ -240,7 +240,7 @@ def test_placeholders_of_every_type_equal_postgresql(lake):
 @pytest.mark.long
 def test_placeholder_is_filled_from_an_earlier_batch(lake):
     topic = lake.create_topic(
-        "t", key="id BIGINT", value="status STRING, size INT", config={**POSITION_ORDERING, **ANY_TIME}
+        "t", key="id BIGINT", value="status STRING, size INT", settings={**POSITION_ORDERING, **ANY_TIME}
     )
     insert, update = (build_records(lake.spark, [json.loads(line)]) for line in SCENARIOS["toast"]["lines"])
     select = "id, status, length(val) AS size"

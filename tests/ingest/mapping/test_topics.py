@@ -48,7 +48,7 @@ def test_named_dms_files_take_the_full_load_first(lake, dms):
 
 @pytest.mark.long
 def test_only_an_accepted_batch_adds_columns(lake):
-    topic = lake.create_topic("t", key="id BIGINT", value="lines ARRAY<STRUCT<qty: INT>>", config=ADD)
+    topic = lake.create_topic("t", key="id BIGINT", value="lines ARRAY<STRUCT<qty: INT>>", settings=ADD)
     before = topic.types
     record = {"key": {"id": 1}, "value": {"lines": [{"qty": 1, "tax": 2}]}}
     with pytest.raises(InvalidRecords):
@@ -85,7 +85,7 @@ def test_old_rows_read_null_in_added_nested_fields(lake, cli):
 @pytest.mark.long
 def test_quality_rules_run_before_columns_are_added(lake, tmp_path):
     suites = write(tmp_path / "suites", "t", append=[rows("positive", "qty > 0")])
-    topic = lake.create_topic("t", key="id BIGINT", value="qty INT", config={**ADD, "quality.suites": suites})
+    topic = lake.create_topic("t", key="id BIGINT", value="qty INT", settings={**ADD, "quality.suites": suites})
     frame = lake.spark.sql("SELECT * FROM VALUES (1, 1, 'red'), (2, -1, 'blue') t(id, qty, colour)")
     with pytest.raises(GateFailed):
         topic.append(frame)
@@ -97,7 +97,7 @@ def test_quality_rules_run_before_columns_are_added(lake, tmp_path):
 
 @pytest.mark.long
 def test_bulk_load_adds_columns_after_a_concurrent_change(lake, tmp_path, monkeypatch):
-    topic = lake.create_topic("t", key="id BIGINT", value="qty INT", config=ADD)
+    topic = lake.create_topic("t", key="id BIGINT", value="qty INT", settings=ADD)
     widen = configure.widen
 
     def lose_race(*args, **kwargs):

@@ -51,7 +51,7 @@ class Loads:
     def __init__(self, lake, history, settings):
         self.history = history
         self.topic = lake.create_topic(
-            "t", key="id INT, region STRING", value=history.value, config=history.settings | PUBLISHED | settings
+            "t", key="id INT, region STRING", value=history.value, settings=history.settings | PUBLISHED | settings
         )
         self.native = Lake(lake.root, clock=lake.clock).topic("t")
         self.draw = random.Random(history.name)
@@ -152,7 +152,7 @@ def test_loads_and_a_revert_are_published(lake, monkeypatch, history, settings):
 def test_reverted_dumps_leave_what_the_others_would_have_loaded(lake, clock, tmp_path):
     """A dump appends nothing for a row that it agrees with, so later dumps rely on records of the reverted one."""
     config = PUBLISHED | {"history.time": True}
-    topic = lake.create_topic("t", key="id INT, region STRING", value="plan STRING", config=config)
+    topic = lake.create_topic("t", key="id INT, region STRING", value="plan STRING", settings=config)
     draw = random.Random(1)
     dumps = {day: {key: plan for key in KEYS if (plan := draw.choice(["a", "b", None]))} for day in (1, 3, 5, 7)}
     for day, dump in dumps.items():

@@ -64,7 +64,9 @@ class Episode:
             self.config["tombstone.unversioned"] = "win_by_offset" if barriers else "lose"
         self.model = Model(strategy, barriers, self.random.choice([1, 2, 2]), list(self.types))
         name, partitions = self.create_name("t" if beside is None else "neighbor"), self.model.partitions
-        self.use(self.lake.create_topic(name, key="id INT", value=self.ddl, partitions=partitions, config=self.config))
+        self.use(
+            self.lake.create_topic(name, key="id INT", value=self.ddl, partitions=partitions, settings=self.config)
+        )
 
     @property
     def ddl(self) -> str:

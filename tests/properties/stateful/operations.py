@@ -746,7 +746,7 @@ def adopt(episode):
     old, name = episode.model, episode.create_name("t")
     table = episode.topic.status().published.table
     episode.topic.configure({"publish.table": False})
-    episode.lake.adopt(name, table, key_columns=["id"], partitions=old.partitions, config=episode.config)
+    episode.lake.adopt(name, table, key_columns=["id"], partitions=old.partitions, settings=episode.config)
     episode.use(episode.lake.topic(name))
     episode.model = model = Model(old.strategy, old.barriers, old.partitions, old.fields)
     live = old.find_live(old.merged)

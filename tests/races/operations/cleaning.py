@@ -47,7 +47,7 @@ def expiring(lake: Lake) -> None:
         "segment.bytes": 14,
         "min.cleanable.dirty.ratio": 0,
     }
-    topic = lake.create_topic("t", partitions=2, config=config)
+    topic = lake.create_topic("t", partitions=2, settings=config)
     for batch in (OLD, *DONE):
         topic.append(topics.build_batch(batch, PLAIN))
     topic.roll()
@@ -85,7 +85,7 @@ def is_expired(operation: Operation, lake: Lake, other_first: bool, begun: bool)
 
 def segmented(lake: Lake) -> None:
     """Create the ``segments`` template: one segment per append, most with superseded records."""
-    topic = lake.create_topic("t", value=KIND.value, partitions=2, config={**KIND.config, "segment.bytes": 14})
+    topic = lake.create_topic("t", value=KIND.value, partitions=2, settings={**KIND.config, "segment.bytes": 14})
     for batch in (MERGED, WAITING, MORE):
         topic.append(records(batch))
 

@@ -30,7 +30,7 @@ from tests.races.operations.state import (
 def named(lake: Lake) -> None:
     """Create the template topic with a snapshot ``s`` of its first batch, older than silver's retention."""
     topic = lake.create_topic(
-        "t", value=KIND.value, partitions=2, config={**KIND.config, "snapshot.retention.ms": 1000}
+        "t", value=KIND.value, partitions=2, settings={**KIND.config, "snapshot.retention.ms": 1000}
     )
     topic.append(records(MERGED))
     topic.snapshot("s", keep="60 days")

@@ -112,4 +112,4 @@ class Operation:
 
 def create(lake: Lake) -> Topic:
     """Create the template topic."""
-    return lake.create_topic("t", value=KIND.value, partitions=2, config={**KIND.config, "segment.ms": 1_000_000})
+    return lake.create_topic("t", value=KIND.value, partitions=2, settings={**KIND.config, "segment.ms": 1_000_000})

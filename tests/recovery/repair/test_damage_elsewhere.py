@@ -38,7 +38,7 @@ settings = {{"publish.table" = true}}
 
 def create_stock(lake: Lake):
     """Create a topic with plain keys and two partitions, in which the last record wins."""
-    stock = lake.create_topic("stock", key="STRING", value="INT", partitions=2, config={"publish.table": True})
+    stock = lake.create_topic("stock", key="STRING", value="INT", partitions=2, settings={"publish.table": True})
     load(stock, a=1, b=1, c=1, d=1)
     return stock
 
@@ -164,7 +164,7 @@ def test_repair_publishes_nothing_past_a_failed_audit(lake, spark, tmp_path):
 def test_lost_deletion_vectors_bring_no_row_back(lake, spark, monkeypatch):
     set_table_size(monkeypatch, "large")
     stock = lake.create_topic(
-        "stock", key="STRING", value="INT", config={"publish.table": True, "deletion.vectors": True}
+        "stock", key="STRING", value="INT", settings={"publish.table": True, "deletion.vectors": True}
     )
     rows = {f"k{number}": 1 for number in range(40)}
     load(stock, a=1, b=1, **rows)

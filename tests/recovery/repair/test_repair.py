@@ -49,7 +49,7 @@ def test_repair_of_cleaned_log_keeps_keys_deleted(lake: Lake, clock: Clock) -> N
 def test_repair_of_empty_log_keeps_keys_deleted(lake: Lake, clock: Clock) -> None:
     """A silver table that contains only versions of deleted keys must not be treated as empty."""
     config = {"compaction.strategy": "timestamp", "min.cleanable.dirty.ratio": "0", "delete.retention.ms": str(DAY)}
-    orders = lake.create_topic("t", key="STRING", value="STRING", config=config)
+    orders = lake.create_topic("t", key="STRING", value="STRING", settings=config)
     orders.append([{"key": "k", "value": "old", "timestamp": NOON - 1000}])
     orders.append([{"key": "k", "value": None, "timestamp": NOON - 100}])
     orders.roll()

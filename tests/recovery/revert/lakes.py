@@ -13,7 +13,7 @@ COLUMN = {"compaction.strategy": "column", "compaction.strategy.column": "rev"}
 
 
 def create(lake, config=None, **options):
-    return lake.create_topic("t", key="id INT", value="v STRING, rev BIGINT", config=config or {}, **options)
+    return lake.create_topic("t", key="id INT", value="v STRING, rev BIGINT", settings=config or {}, **options)
 
 
 def without_spark(topic):

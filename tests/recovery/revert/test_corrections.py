@@ -140,7 +140,7 @@ def test_a_path_that_was_loaded_again_before_the_revert_does_not_overwrite_that_
 @pytest.mark.long
 def test_corrected_records_without_a_time_and_deletes_without_a_version_do_not_win_by_arriving_last(lake, tmp_path):
     by_time = lake.create_topic(
-        "timed", key="id INT", value="v STRING, rev BIGINT", config={"compaction.strategy": "timestamp"}
+        "timed", key="id INT", value="v STRING, rev BIGINT", settings={"compaction.strategy": "timestamp"}
     )
     for topic in (by_time, create(lake, COLUMN)):
         file = tmp_path / f"{topic.name}.csv"

@@ -212,7 +212,7 @@ def declare_topic(directory, settings):
 
 @pytest.mark.long
 def test_error_pages_are_set_aside_and_their_corrections_take_their_place(lake, clock):
-    topic = lake.create_topic("t", key="id BIGINT", value="qty BIGINT", config=QUARANTINE)
+    topic = lake.create_topic("t", key="id BIGINT", value="qty BIGINT", settings=QUARANTINE)
     source = DirectorySource(os.path.abspath("in"))
     folder = DiskFolder()
     folder.write("d1.csv", ERROR_PAGE)

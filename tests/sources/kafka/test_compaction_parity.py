@@ -94,7 +94,7 @@ def test_compaction_matches_kafka(lake: Lake, tmp_path: Path) -> None:
     Kafka keeps a record that only the active segment supersedes. lakelog has merged that segment and removes it.
     """
     batches = _batches(random.Random(3), 40)
-    topic = lake.create_topic(TOPIC, config={"segment.bytes": 14, "min.cleanable.dirty.ratio": 0})
+    topic = lake.create_topic(TOPIC, settings={"segment.bytes": 14, "min.cleanable.dirty.ratio": 0})
     for batch in batches:
         topic.append(
             [

@@ -40,7 +40,7 @@ def load(lake, broker, name, **config):
     """Load the keys a to d from a new compacted Kafka topic."""
     create(broker, name, **COMPACTED)
     produce(broker, name, build_messages("abcd", 1))
-    topic = lake.create_topic(name, key="id STRING", value="total INT", config=config)
+    topic = lake.create_topic(name, key="id STRING", value="total INT", settings=config)
     source = KafkaSource(name, broker.address, decode={"value": "json"})
     take(topic, source)
     return topic, source
@@ -83,7 +83,7 @@ def test_lost_tombstones_stop_the_source_until_it_is_resynchronized(lake, broker
 def test_resync_spares_the_key_of_an_invalid_message(lake, broker):
     create(broker, "invalid")
     produce(broker, "invalid", [Message(0, b"a", b"{cut", 1), *build_messages("b", "many"), Message(0, None, b"{", 1)])
-    topic = lake.create_topic("t", key="id STRING", value="total INT", config={"quality.on.failure": "quarantine"})
+    topic = lake.create_topic("t", key="id STRING", value="total INT", settings={"quality.on.failure": "quarantine"})
     topic.append([{"id": key, "total": 1} for key in "abc"])
     decode = {"value": "json", "key.column": "id", "key.identifies.row": "true"}
     source = KafkaSource(

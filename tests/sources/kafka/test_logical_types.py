@@ -140,13 +140,13 @@ def test_appends_decode_with_the_option_and_warn_without_it(lake, spark, registr
         return list(topic.append(frame, decode=decode).warnings)
 
     config = {"unknown.columns": "ignore"}
-    new = lake.create_topic("new", key="id BIGINT", value=", ".join(map(" ".join, TYPES.items())), config=config)
+    new = lake.create_topic("new", key="id BIGINT", value=", ".join(map(" ".join, TYPES.items())), settings=config)
     for form in ("json", "avro"):
         assert append(new, form, write_row(registry, form), "true") == []
     append(new, "debezium", write_json(registry, **EVENT), "true")
     assert [row["value"].asDict() for row in new.read().collect()] == [VALUES] * 3
 
-    old = lake.create_topic("old", key="id BIGINT", value="price STRING, released INT", config=config)
+    old = lake.create_topic("old", key="id BIGINT", value="price STRING, released INT", settings=config)
     (warning,) = append(old, "json", write_row(registry, "json"))
     assert warning.startswith("The topic stores price, released as Kafka Connect encodes them")
     assert append(old, "json", write_row(registry, "json"), "false") == []
@@ -186,7 +186,7 @@ def test_union_keeps_its_value(registry, monkeypatch):
 @pytest.mark.filterwarnings("ignore::lakelog.LakelogWarning")
 def test_existing_topic_keeps_its_encodings_until_it_is_replaced(lake, registry, tmp_path):
     schema = {"type": "struct", "fields": [{"field": "id", "type": "int64"}, {"field": "price", **DECIMAL}]}
-    lake.create_topic("items", key="id BIGINT", value="price STRING", config={"publish.table": "true"})
+    lake.create_topic("items", key="id BIGINT", value="price STRING", settings={"publish.table": "true"})
     with running(tmp_path / "broker") as broker:
         topics.create(broker, "items")
         topics.produce(

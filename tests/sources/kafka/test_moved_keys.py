@@ -80,7 +80,7 @@ def test_key_that_moves_beside_a_truncate_is_a_hazard(lake, spark):
     rows = [build_row(0, "t", None, 1), build_row(0, "u", van(1, "new"), 3), build_row(1, "c", van(1, "old"), 2)]
     frame = build_kafka_frame(spark, rows)
     decode = {"key": "debezium", "value": "debezium", "truncate.handling.mode": "delete"}
-    by_arrival = lake.create_topic("t", key="id BIGINT", value="name STRING", config={"input.hazards": "fail"})
+    by_arrival = lake.create_topic("t", key="id BIGINT", value="name STRING", settings={"input.hazards": "fail"})
     with pytest.raises(InvalidRequest, match="Several Kafka partitions have messages for 1 key.*so that a version"):
         by_arrival.append(frame, decode=decode)
     assert read_rows(by_arrival) == []

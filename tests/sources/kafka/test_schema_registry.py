@@ -109,7 +109,7 @@ def test_debezium_avro_is_appended(lake, spark, registry, capture):
     frame = spark.createDataFrame(messages, "offset BIGINT, key BINARY, value BINARY").coalesce(1)
     frame = frame.selectExpr("*", "'items' AS topic", "0 AS partition", "timestamp_seconds(1) AS timestamp")
     value = "price DECIMAL(10,2), rate DECIMAL(9,5), image BINARY, released DATE, updated TIMESTAMP_NTZ, color STRING"
-    topic = lake.create_topic("items", key="id BIGINT", value=value, config={"unknown.columns": "ignore"})
+    topic = lake.create_topic("items", key="id BIGINT", value=value, settings={"unknown.columns": "ignore"})
     topic.append(
         KafkaRecords(frame, Decoding.of({"key": "debezium", "value": "debezium", **registry.options}, "decode"))
     )

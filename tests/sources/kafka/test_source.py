@@ -253,7 +253,7 @@ def test_undecodable_messages_are_quarantined(lake: Lake, broker: Broker, tmp_pa
         "quality.suites": write(tmp_path, "aside", append=[rows("has_n", "n IS NOT NULL")]),
         "quality.on.failure": "quarantine",
     }
-    topic = lake.create_topic("aside", key="STRING", value="n INT", config=config)
+    topic = lake.create_topic("aside", key="STRING", value="n INT", settings=config)
     source = KafkaSource("aside", broker.address, mirror=True, decode={"value": "json"})
     values = [b'{"n": 1}', b"{", b'{"n": null}', b'{"n": 4}', b"\xff"]
     produce(broker, "aside", [Message(0, b"k%d" % number, value) for number, value in enumerate(values)])

@@ -16,7 +16,7 @@ class Bronze:
         self.name = f"delta.`{location}`" if "/" in str(location) else location
         self.source = {"table": str(location), "delete_when": "op = 'D'", **source}
         config = {"publish.table": True, "input.hazards": "fail", **settings}
-        self.topic = lake.create_topic("orders", key="id INT", value="qty INT, rev INT, day INT", config=config)
+        self.topic = lake.create_topic("orders", key="id INT", value="qty INT, rev INT, day INT", settings=config)
         if properties:
             clause += f" TBLPROPERTIES ({properties})"
         self.sql(f"CREATE TABLE {{}} (id INT, qty INT, rev INT, op STRING, day INT) USING delta {clause}")

@@ -68,7 +68,7 @@ def test_key_update_overwrite_and_restore_under_column_ordering(lake, spark, tmp
     settings = {"table": "./src", "starting_version": 0, "select": "code AS id, item, revision", "where": "item <> 'x'"}
     (source,) = parse_sources([settings], where="sources", folder=tmp_path)
     config = {"compaction.strategy": "column", "compaction.strategy.column": "revision"}
-    topic = lake.create_topic("items", key="id BIGINT", value="item STRING, revision INT", config=config)
+    topic = lake.create_topic("items", key="id BIGINT", value="item STRING, revision INT", settings=config)
     spark.sql(f"UPDATE {table} SET code = code + 1, item = IF(code = 2, 'x', 'b')")
     spark.sql(f"DELETE FROM {table} WHERE code = 4")
     assert replicate(topic, source) == [(1, "b"), (2, "b")]

@@ -49,7 +49,7 @@ def mirror(lake: Lake, folder: Path, patch: pytest.MonkeyPatch, ends: dict[int, 
     patch.setattr(kafka, "fetch_first_offsets", lambda _, __, wanted, ___: dict.fromkeys(wanted, 0))
     patch.setattr(kafka, "read_messages", records)
     patch.setattr(kafka, "fetch_last_messages", lambda *arguments: kafka.collect_last_messages(records(*arguments)))
-    topic = lake.create_topic("m", key="STRING", value="INT", partitions=len(ends), config=config)
+    topic = lake.create_topic("m", key="STRING", value="INT", partitions=len(ends), settings=config)
     return topic, KafkaSource("m", "nowhere:9", mirror=True, decode={"value": "json"})
 
 

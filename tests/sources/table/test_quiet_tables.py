@@ -21,7 +21,7 @@ def age_commits(table):
 
 def test_commits_without_records_do_not_stop_a_topic_with_a_history(lake, tmp_path):
     table = tmp_path / "events"
-    topic = lake.create_topic("t", key="id BIGINT", value="rev BIGINT", order_by="rev", config={"history.keep": True})
+    topic = lake.create_topic("t", key="id BIGINT", value="rev BIGINT", order_by="rev", settings={"history.keep": True})
 
     def insert(rev):
         write_deltalake(table, pyarrow.table({"id": [1], "rev": [rev]}), mode="append")
@@ -49,7 +49,7 @@ def test_upkeep_and_expired_history_stop_nothing(lake, tmp_path, feed):
     table = tmp_path / "raw"
     write_deltalake(table, pyarrow.table({"id": [1], "v": ["a"]}), configuration={"delta.enableChangeDataFeed": feed})
     suites = write(tmp_path / "suites", "t", append=[make_metric_rule("not_empty", "records", min_value=1)])
-    topic = lake.create_topic("t", key="id BIGINT", value="v STRING", config={"quality.suites": suites})
+    topic = lake.create_topic("t", key="id BIGINT", value="v STRING", settings={"quality.suites": suites})
 
     def load():
         (taken,) = append_from(topic, [TableSource(str(table))])

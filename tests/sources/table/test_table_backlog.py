@@ -127,7 +127,7 @@ def test_jobs_do_not_grow_with_commits_and_a_bad_one_stops_alone(lake, tmp_path)
 @pytest.mark.long
 def test_new_column_quarantine_and_insert_only_merge(lake, tmp_path):
     config = {"unknown.columns": "add", "quality.on.failure": "quarantine", "input.hazards": "fail"}
-    topic = lake.create_topic("t", key="id BIGINT", value="qty BIGINT", partitions=2, config=config)
+    topic = lake.create_topic("t", key="id BIGINT", value="qty BIGINT", partitions=2, settings=config)
     source = TableSource(str(tmp_path / "raw"), starting_version=1)
     commit_each(source.table, *({"id": 1, "qty": qty} for qty in range(3)), {"id": 2, "qty": 1, "rev": 7})
     append_from(topic, [source])

@@ -30,7 +30,7 @@ NEEDS_SPARK: dict[str, list[Callable[[Any], Any]]] = {
         lambda lake: lake.create_topic("t", key="BINARY"),
         lambda lake: lake.create_topic("new", key="order_id BIGINT", value="status STRING"),
         lambda lake: lake.create_topic("new", like="no/such/file.csv", key_columns=["a"]),
-        lambda lake: lake.create_topic("No Name", key="NO TYPE", partitions=0, config={"no.such.name": 1}),
+        lambda lake: lake.create_topic("No Name", key="NO TYPE", partitions=0, settings={"no.such.name": 1}),
     ],
     "adopt": [lambda lake: lake.adopt("new", "no/such/table", key_columns=[])],
     "copy_topic": [lambda lake: lake.copy_topic("t", "u"), lambda lake: lake.copy_topic("nobody", "No Name")],

@@ -113,7 +113,7 @@ def test_engines_agree_on_timestamps_after_optimize(
         "compaction.strategy": "column",
         "compaction.strategy.column": "z",
     }
-    topic = lake.create_topic("contracts", key="STRING", value=NESTED, config=config)
+    topic = lake.create_topic("contracts", key="STRING", value=NESTED, settings=config)
     for times in (TIMES[:2], TIMES[2:]):
         values = [
             (instant, {"z": instant, "r": [instant, None], "g": {"until": instant}, "e": {"u": [{"w": instant}]}})

@@ -131,7 +131,7 @@ def _add_ordering_topics(lake: Lake, clock: Any) -> None:
         "headed",
         key="STRING",
         value="STRING",
-        config={"compaction.strategy": "header", "compaction.strategy.header": "seq"},
+        settings={"compaction.strategy": "header", "compaction.strategy.header": "seq"},
     )
     headed.append(
         [{"key": f"k{n % 3}", "value": f"v{n}", "headers": [["seq", 10 - n]] if n % 4 else []} for n in range(12)]
@@ -139,20 +139,20 @@ def _add_ordering_topics(lake: Lake, clock: Any) -> None:
     headed.append([{"key": "k0", "tombstone": True}, {"key": "k1", "tombstone": True, "headers": [["seq", 99]]}])
     headed.merge()
     with pytest.warns(UserWarning, match="without a header name"):
-        lake.create_topic("blank", config={"compaction.strategy": "header"})
+        lake.create_topic("blank", settings={"compaction.strategy": "header"})
     dated = lake.create_topic(
         "dated",
         key="STRING",
         value="v BIGINT, w STRING",
         partitions=3,
-        config={"compaction.strategy": "column", "compaction.strategy.column": "v, w"},
+        settings={"compaction.strategy": "column", "compaction.strategy.column": "v, w"},
     )
     dated.append([{"key": f"k{n}", "value": {"v": n, "w": None}} for n in range(20)])
     dated.merge()
     clock.tick(3_600_000)
     dated.append([{"key": f"k{n}", "value": {"v": 1, "w": "late"}} for n in range(5)])
     timed = lake.create_topic(
-        "timed", key="a BIGINT, b STRING", value="STRING", config={"compaction.strategy": "timestamp"}
+        "timed", key="a BIGINT, b STRING", value="STRING", settings={"compaction.strategy": "timestamp"}
     )
     timed.append(
         [{"key": {"a": n % 4, "b": None if n % 2 else "x"}, "value": str(n), "timestamp": 1000 - n} for n in range(9)]
@@ -191,7 +191,11 @@ def _add_evolved_topic(lake: Lake) -> None:
 
 def _add_layout_topics(lake: Lake, clock: Any) -> None:
     vectors = lake.create_topic(
-        "vectors", key="BIGINT", value="x STRING", partitions=2, config={"deletion.vectors": True, "silver.buckets": 3}
+        "vectors",
+        key="BIGINT",
+        value="x STRING",
+        partitions=2,
+        settings={"deletion.vectors": True, "silver.buckets": 3},
     )
     vectors.append([{"key": n, "value": {"x": f"first {n}"}} for n in range(200)])
     vectors.merge()
@@ -210,7 +214,7 @@ def _add_layout_topics(lake: Lake, clock: Any) -> None:
     ), "it has deletion vectors"
     _add_evolved_topic(lake)
     wide = lake.create_topic(
-        "wide", key="INT", value="n INT, d DECIMAL(5,2), s STRUCT<u: SMALLINT>", config={"segment.bytes": 14}
+        "wide", key="INT", value="n INT, d DECIMAL(5,2), s STRUCT<u: SMALLINT>", settings={"segment.bytes": 14}
     )
     wide.append([{"key": n, "value": {"n": n, "d": Decimal("1.25"), "s": {"u": n}}} for n in range(6)])
     wide.merge()
