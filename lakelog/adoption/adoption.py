@@ -13,12 +13,13 @@ from lakelog.adoption import switch
 from lakelog.adoption.disagreement import UNCHANGED
 from lakelog.adoption.draft import AdoptionOptions as AdoptionOptions
 from lakelog.adoption.draft import Draft
-from lakelog.adoption.findings import add_findings
+from lakelog.adoption.findings import add_findings, review_job
 from lakelog.adoption.mode import Mode
 from lakelog.api.operations import adoption
 from lakelog.api.operations.topics.starting_over import delete_for_adoption
 from lakelog.checks.column_defaults import read_defaults
-from lakelog.errors import InvalidRequest, Refused
+from lakelog.comparison.merge_history.review import require_applied
+from lakelog.errors import GateFailed, InvalidRequest, Refused
 from lakelog.metadata.published_table import locate_history
 from lakelog.model import config
 from lakelog.model.hints import command_hint, name_invocation, name_option, spell_option
@@ -37,6 +38,7 @@ from lakelog.setup.setup_plan import Course, Section, Store
 from lakelog.setup.topic_setup import Dialog, SetupRequest
 from lakelog.sources.adoption import take_over
 from lakelog.sources.adoption.code_changes import describe_code
+from lakelog.sources.adoption.steps import NOTHING_LOADED
 from lakelog.sources.append import append_from
 from lakelog.sources.explanations import explain_differences
 from lakelog.sources.topic_rules import add_rules
@@ -139,11 +141,17 @@ class Adoption(Course):
         declared = {**settings.topics[name].settings, **draft.column_lists}
         own = {target.SETTING, *add_order_by({}, existing.order_by)}
 
+        # A trial writes to a table of its own, and its switch judges the differences.
+        is_accepted = self._options.trial or self._options.accept_differences
+
         def prepare(topic: Topic) -> None:
             try:
                 draft.left_out.settle(topic)
-                draft.notes += take_over(topic, settings.sources[name], as_options=True)
-            except (InvalidRequest, Refused):
+                sources = settings.sources[name]
+                draft.notes += take_over(topic, sources, as_options=True, is_accepted=is_accepted)
+                if not is_accepted:
+                    require_applied(review_job(draft, sources, self._lake.spark), name, effect=NOTHING_LOADED)
+            except (GateFailed, InvalidRequest, Refused):
                 # The next attempt may have another ordering column, or be a trial, and must find the name free.
                 if draft.topic is None or draft.mode is Mode.START_AGAIN:
                     with contextlib.suppress(InvalidRequest):

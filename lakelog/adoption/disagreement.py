@@ -6,6 +6,7 @@ from lakelog.comparison.causes import LACKS, SKIPPED
 from lakelog.comparison.difference_report import list_examples
 from lakelog.comparison.verdict import Verdict
 from lakelog.errors import GateFailed, join_sentences
+from lakelog.metadata.adoption import Takeover
 from lakelog.model.hints import name_invocation, spell_option, spell_options
 from lakelog.model.results.databases import ComparedWithTable
 from lakelog.model.text import format_count
@@ -52,6 +53,19 @@ def build_error(log: TopicLog, verdict: Verdict, compared: ComparedWithTable) ->
         examples=examples,
         compared=compared.to_dict(),
     )
+
+
+def require_evidence(log: TopicLog, takeover: Takeover | None, compared: ComparedWithTable) -> None:
+    """Raise `GateFailed` if the trial's only evidence is that the earlier input gives other rows than the table has."""
+    if takeover is not None and takeover.differences and not (compared.inserts or compared.updates):
+        raise GateFailed(
+            f"{log.name}: the two jobs have not written any row alike during the trial."
+            f" {' '.join(takeover.differences)}",
+            effect=UNCHANGED,
+            fix=f"Correct the cause, and repeat {name_invocation()} with {spell_options(trial=True, replace=True)}. If"
+            f" the trial is right, let both jobs apply some changes, or add {spell_option('accept_differences')}.",
+            name="SOURCE_DIFFERS",
+        )
 
 
 def describe_acceptance(verdict: Verdict) -> list[str]:

@@ -13,7 +13,7 @@ from collections.abc import Callable, Collection, Mapping, Sequence
 from dataclasses import replace
 from typing import TYPE_CHECKING, Any, NamedTuple
 
-from lakelog.adoption.disagreement import UNCHANGED, build_error, describe_acceptance
+from lakelog.adoption.disagreement import UNCHANGED, build_error, describe_acceptance, require_evidence
 from lakelog.adoption.first_publish import publish_over, require_unchanged
 from lakelog.adoption.flagged_rows import restate_flagged
 from lakelog.adoption.reconciliation import reconcile
@@ -24,6 +24,7 @@ from lakelog.api.operations.publishing import publish_audited, require_audit
 from lakelog.api.topic import Topic
 from lakelog.comparison.difference_report import advise_on_stamps, describe_ties, report_differences
 from lakelog.comparison.differences import Differences
+from lakelog.comparison.merge_history.review import require_applied
 from lakelog.comparison.scope import NO_SOURCES, Scope
 from lakelog.comparison.verdict import Group, Verdict, judge
 from lakelog.errors import InvalidRequest
@@ -131,7 +132,7 @@ def switch(
 
     Raises:
         Refused: The old job is still writing to the table (SOURCE_CHANGED), or the table rejects the rows.
-        GateFailed: The jobs differ (SOURCE_DIFFERS), or the rows fail the topic's table suite.
+        GateFailed: The jobs differ in a row or a clause (SOURCE_DIFFERS), or the rows fail the topic's table suite.
     """
     table = existing.table
     switched = {target.SETTING: str(table)}
@@ -256,6 +257,9 @@ def _keep_differences(
         raise build_error(log, verdict, report_differences(log, verdict, doubts))
     deletes = _count_deletes(verdict)
     compared = report_differences(log, verdict, [*doubts, *deletes.announce()])
+    if not accept_differences:
+        require_applied(verdict.review, log.name, effect=UNCHANGED)
+        require_evidence(log, Takeover.parse(context.properties), compared)
     corrects = bool(compared.mistakes) and confirm(compared)
     deleted = deletes.if_corrected if corrects else deletes.certain
     if deleted:
@@ -284,7 +288,7 @@ def _keep_differences(
     corrected = compared.mistakes if corrects else 0
     kept = verdict.count(is_kept)
     changed = verdict.count(lambda group: not is_kept(group))
-    notes = [*describe_acceptance(verdict), *doubts, *advise_on_stamps(found), *describe_ties(log, verdict)]
+    notes = [*describe_acceptance(verdict), *doubts, *advise_on_stamps(log, found), *describe_ties(log, verdict)]
     if not (verdict.keys or compared.inserts or compared.updates or compared.deletes):
         notes.append("No change was applied by both jobs during the trial, so nothing shows that they agree.")
     if deleted:

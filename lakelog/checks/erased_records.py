@@ -2,15 +2,16 @@
 
 A source's record of an erased key is *old*, and stays out of the log and the quarantine, in two cases:
 
-- It comes from input that was consumed before the erasure (`erased_inputs`), however that input has returned.
+- It comes from input that was consumed (`erased_inputs`) or waiting (`waiting`) at the erasure, however that input has
+  returned.
 - Its version is not newer than the erased version (`erased_versions`).
 
 Some input mixes consumed and new rows, such as a whole table. There, only a newer version shows that a record is new.
 If the erasure has no version, all of the key's records there stay out, with the warning `MAY_BE_NEW`. That includes a
 key that is live again: its source may still have the erased values, even with a higher version than the live row.
 
-A Kafka source under a new name, or a streaming query, has no known position. If the erasure has no version either, a
-message is old if its timestamp precedes the erasure, again with that warning.
+A streaming query has no known position, so a Kafka message is old if its timestamp precedes the erasure, again with
+that warning. The same holds for a Kafka source under a new name, if the erasure has no version.
 
 Any other record, and any direct append, brings the key back with a warning. A source's later delete of the key is
 stored without the deleted row, which such a delete often carries.
@@ -31,7 +32,8 @@ from lakelog.ingest.staging.screening import renumber_rows
 from lakelog.latest.erasure import erased, erased_keys
 from lakelog.latest.erasure.erased import Erasure
 from lakelog.latest.erasure.erased_inputs import Consumed, SourceInput, reconstruct_limits
-from lakelog.latest.erasure.erased_versions import parse_version
+from lakelog.latest.erasure.erased_versions import format_version, parse_version
+from lakelog.latest.erasure.waiting import Waiting, record_versions
 from lakelog.log.append_conditions import LOG_MOVED
 from lakelog.log.ledger import SourceToken
 from lakelog.metadata.tail import LogEnd
@@ -47,7 +49,7 @@ if TYPE_CHECKING:
 
 LIMIT_COLUMNS = (
     "e_key STRING, e_src STRING, e_is_live BOOLEAN, e_first_new BIGINT, e_versions STRING, e_mixed BOOLEAN,"
-    " e_uncertain BOOLEAN, e_new_from_ms BIGINT"
+    " e_uncertain BOOLEAN, e_new_from_ms BIGINT, e_waited_from BIGINT, e_waited_until BIGINT"
 )
 MAY_BE_NEW = (
     "Records that were left out as erased may be new: no version or position separates them from the erased values."
@@ -60,11 +62,13 @@ class _Limit(NamedTuple):
     """What decides on the records of one erased key in one file or partition. The fields are `LIMIT_COLUMNS`.
 
     Attributes:
-        first_new: The first ``line`` that had not been consumed.
+        first_new: The first ``line`` that was neither consumed nor waiting.
         versions: The JSON list of the versions that a record must exceed.
         is_mixed: A record without a version is old.
         is_uncertain: ``first_new`` is a precaution, and may also keep new records out.
         new_from_ms: A message with an earlier timestamp is old.
+        waited_from: The first ``line`` that was waiting.
+        waited_until: The first ``line`` after those.
     """
 
     digest: str
@@ -75,6 +79,8 @@ class _Limit(NamedTuple):
     is_mixed: bool = False
     is_uncertain: bool = False
     new_from_ms: int = 0
+    waited_from: int = 0
+    waited_until: int = 0
 
 
 @dataclass(frozen=True)
@@ -129,7 +135,10 @@ class ErasureRule:
                 uncertain=(is_old & F.col("e_uncertain")).cast("int"),
                 back=(is_stored & (~_select_is_delete() | is_published)).cast("int"),
                 deletes=(is_stored & _select_is_delete()).cast("int"),
+                waited=_select_has_waited().cast("int"),
             )
+            if counts["waited"] and self.log.rule.versioned:
+                self._record_waiting_versions(rows, found)
         warnings = {
             OLD_RECORDS: counts["old"],
             MAY_BE_NEW: counts["uncertain"],
@@ -168,6 +177,17 @@ class ErasureRule:
             return set()
         return {row["digest"] for row in known.filter("NOT tombstone").selectExpr(digest).collect()}
 
+    def _record_waiting_versions(self, rows: DataFrame, found: Sequence[Row]) -> None:
+        """Treat the versions of the records that waited like those that were erased."""
+        newest = format_version(self.log, F.max(self.log.rule.version()))
+        by_key: dict[str, Any] = dict(rows.filter(_select_has_waited()).groupBy("e_key").agg(newest).collect())
+        versions: dict[str, Any] = {}
+        for own, _, digests in found:
+            if by_key.get(own) is not None:
+                versions |= dict.fromkeys(digests, by_key[own])
+        if versions:
+            record_versions(self.log, versions, now=self.erasures[-1].at)
+
     def _list_limits(
         self,
         found: Sequence[Row],
@@ -183,6 +203,7 @@ class ErasureRule:
             return [_Limit(row["own"], row["src"], row["own"] in live) for row in found]
         notes = erased.read_notes(log, erased.LIMITS, erased_keys.list_lineage(log, self.properties))
         consumed = Consumed([*notes, *reconstruct_limits(log, self.end, self.erasures, notes)])
+        waiting = Waiting(log, erased_keys.list_lineage(log, self.properties))
         # Versions under another ordering rule do not compare.
         comparable = {note.id: note.content for note in notes if note.content.get("rule") == str(log.rule)}
 
@@ -198,7 +219,13 @@ class ErasureRule:
             erasures = [item for digest in digests if digest == own or own not in live for item in by_digest[digest]]
             if not erasures:
                 continue
-            first_new = max(source.find_first_new_line(src, consumed, item.id) for item in erasures)
+            ids = waiting.list_ids(erasures)
+            waited_from = max(source.find_first_new_line(src, consumed, item.id) for item in erasures)
+            waited_until = max(source.find_first_new_line(src, waiting, erasure) for erasure in ids)
+            is_unreached = any(waiting.is_unreached(erasure, source.source) for erasure in ids)
+            if is_unreached and not (is_dump or source.is_stream):
+                waited_until = LONG_MAX
+            first_new = max(waited_from, waited_until)
             compared = [] if is_dump else erasures
             last = [get_version(item, "versions") for item in compared]
             seen = [
@@ -206,15 +233,18 @@ class ErasureRule:
                 for item in compared
                 if source.may_repeat(src, consumed, item.id)
             ]
+            if not is_dump and any(source.has_changed(src, waiting, erasure) for erasure in ids):
+                # Nothing is known of the versions that the input had while it waited.
+                seen.append(None)
             is_uncertain = any(consumed.is_estimate(item.id) for item in erasures)
             if not all(seen) and first_new < LONG_MAX:
                 first_new = LONG_MAX
                 is_uncertain = True
             new_from_ms = 0
-            if has_offsets and not first_new and not all(last):
+            if has_offsets and not first_new and (source.is_stream or not all(last)):
                 new_from_ms = max(item.at for item in erasures)
                 is_uncertain = True
-            versions = json.dumps(list(filter(None, [*last, *seen])))
+            versions = json.dumps(list(filter(None, [*last, *seen, *waiting.list_versions(compared)])))
             limits.append(
                 _Limit(
                     own,
@@ -225,6 +255,8 @@ class ErasureRule:
                     is_mixed=bool(seen),
                     is_uncertain=is_uncertain,
                     new_from_ms=new_from_ms,
+                    waited_from=waited_from,
+                    waited_until=waited_until,
                 )
             )
         return limits
@@ -258,6 +290,10 @@ class ErasureRule:
         emptied = F.struct(*[cell.alias(name) for name, cell in fields.items()]) if log.rule.columns else F.lit(None)
         is_emptied = F.expr("NOT e_is_live AND tombstone AND value IS NOT NULL")
         return rows.withColumn("value", F.when(is_emptied, emptied).otherwise(value))
+
+
+def _select_has_waited() -> Column:
+    return F.expr("coalesce(line, 0) >= e_waited_from AND coalesce(line, 0) < e_waited_until")
 
 
 def _select_is_delete() -> Column:

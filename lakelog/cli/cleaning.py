@@ -134,16 +134,15 @@ def erase(
     Shows a preview and asks for confirmation, then removes the keys from the log, the latest and published tables,
     quarantine, snapshots and exports. Maintenance removes the old files, and status lists them until then.
     """
-    from lakelog.job.commands.erase import build_arguments, measure_unread_input, require_one_choice
+    from lakelog.job.commands.erase import build_arguments, require_one_choice
 
     require_one_choice(key or (), flags)
     target = call.lake([topic], writing=not flags.dry_run).topic(topic)
-    sources = call.settings().sources.get(topic, ())
     chosen = build_arguments(target, key or (), flags)
     spared = []
     if flags.dry_run or not call.yes:
         with output.show_spinner(f"{topic}: looking for the keys"):
-            planned = measure_unread_input(target.erase(**chosen, dry_run=True), target, sources)
+            planned = target.erase(**chosen, dry_run=True)
         if flags.dry_run:
             return call.print_result(planned, print_erased)
         if any(planned.removed.values()) or planned.snapshots:
@@ -155,5 +154,5 @@ def erase(
             chosen = {"keys": planned.matched}
             spared = planned.spared
     with output.show_spinner(f"{topic}: erasing"):
-        result = measure_unread_input(target.erase(**chosen), target, sources)
+        result = target.erase(**chosen)
     return call.print_result(replace(result, spared=result.spared or spared), print_erased)

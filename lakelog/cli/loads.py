@@ -82,7 +82,9 @@ def revert(
 
 def _print_reverted(result: Reverted, *, line: Callable[[str], None] = output.print_line) -> None:
     what = f"load {_join_first([load[:SHORT_ID_LENGTH] for load in result.loads])}"
-    if result.files:
+    if result.files and not result.loads:
+        what = _join_first(result.files)
+    elif result.files:
         what = f"{_join_first([path.rpartition('/')[2] for path in result.files])} of {what}"
     records = format_count(result.records, "record")
     if result.repeated:

@@ -14,7 +14,7 @@ from lakelog.comparison.verdict import Verdict
 from lakelog.latest.erasure.erased_keys import describe_erased
 from lakelog.metadata import ignored_columns
 from lakelog.model.config import KEPT_COLUMNS
-from lakelog.model.hints import spell_option
+from lakelog.model.hints import spell_option, spell_options
 from lakelog.model.loads import find_origin
 from lakelog.model.names import format_json_key, quote_identifier
 from lakelog.model.results.databases import (
@@ -59,7 +59,7 @@ def report_differences(log: TopicLog, verdict: Verdict, warnings: Sequence[str] 
     warnings = [
         *warnings,
         *(_advise_on_own_columns(verdict) if causes[UNEXPLAINED] else ()),
-        *advise_on_stamps(differences),
+        *advise_on_stamps(log, differences),
         *describe_ties(log, verdict),
         *describe_remains(log, differences.remains),
     ]
@@ -123,15 +123,23 @@ def _advise_on_own_columns(verdict: Verdict) -> list[str]:
     return advice
 
 
-def advise_on_stamps(differences: Differences) -> list[str]:
+def advise_on_stamps(log: TopicLog, differences: Differences) -> list[str]:
     """Name the options with which the topic would keep the columns from the clock as the other job does."""
     advice = []
     for option, in_changes, rows in (("insert_only", True, "it updates"), ("change_only", False, "arrive unchanged")):
-        if names := [name for name, is_changed in differences.kept_stamps.items() if is_changed == in_changes]:
-            advice.append(
-                f"The other job keeps {', '.join(names)} in rows that {rows}, and the topic sets a new value. To keep"
-                f" it too, repeat adopt with {spell_option(option, ','.join(names))}."
-            )
+        names = [name for name, is_changed in differences.kept_stamps.items() if is_changed == in_changes]
+        if not names:
+            continue
+        options = {option: ",".join(names)}
+        order = [name for name in log.rule.columns if name not in names]
+        if len(order) == len(log.rule.columns):
+            remedy = f"To keep it too, repeat adopt with {spell_options(**options)}."
+        else:
+            restart = spell_options(order_by=",".join(order) or "none", **options, trial=True, replace=True)
+            remedy = f"A column that keeps its value cannot order the records. To keep it, start again with {restart}."
+        advice.append(
+            f"The other job keeps {', '.join(names)} in rows that {rows}, and the topic sets a new value. {remedy}"
+        )
     return advice
 
 

@@ -104,6 +104,8 @@ class Verdict:
 
     def predict_stop(self) -> list[str]:
         """Say that a switch would stop, if so."""
+        if not self.keys and self.is_trial and self.review.has_unapplied:
+            return ["The switch will stop because lakelog does not apply every clause of the old job's MERGE."]
         if not self.keys:
             return []
         condition = "" if self.is_loaded else ", unless input that the trial has not loaded yet explains this"

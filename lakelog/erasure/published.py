@@ -6,15 +6,15 @@ audit. Except for `purge`, the functions work on the table of ``log.target``.
 
 from __future__ import annotations
 
-import json
 from collections.abc import Collection
 from dataclasses import replace
 
+from lakelog.erasure.change_files import ERASURE_TAG, strip_values
 from lakelog.erasure.old_files import COLUMN_MAPPING, HAS_FEED, OldFiles, count_matching_files, describe_old_files
 from lakelog.errors import LakelogError
 from lakelog.latest.erasure.erased import build_is_listed_sql, build_key_digest_sql, purge_deleted_rows
 from lakelog.metadata.tail import read_log_end
-from lakelog.model.log_state import ERASE, Intent
+from lakelog.model.log_state import Intent
 from lakelog.model.names import TableRef, quote_identifier
 from lakelog.model.results import Holder
 from lakelog.model.retry import retry_on_conflict
@@ -70,11 +70,21 @@ def delete_keys(log: TopicLog, digests: Collection[str], intent: Intent) -> None
                 table,
                 on=f"s.digest = {_build_digest_sql(log, conversion, 't.')}",
                 clauses="WHEN MATCHED THEN DELETE",
-                user_metadata=json.dumps({"lakelog": ERASE}),
+                user_metadata=ERASURE_TAG,
                 conf=conversion.merge_conf,
             )
 
     retry_on_conflict(table, delete)
+    strip_values(log.spark, table, _list_identifying_columns(log))
+
+
+def _list_identifying_columns(log: TopicLog) -> list[str]:
+    """List the columns that a reader of the change feed needs to apply a delete: the key, its version and period."""
+    names = columns.list_period_columns(log)
+    for name, side, field in columns.list_columns(log.types):
+        if side == "key" or field in log.rule.columns:
+            names.append(name)
+    return names
 
 
 def describe_unreached(log: TopicLog) -> list[Holder]:

@@ -6,7 +6,7 @@ from typing import TYPE_CHECKING, Any
 
 from lakelog.erasure.targets import KeyDigests
 from lakelog.latest import fresh
-from lakelog.latest.erasure import erased, erased_inputs
+from lakelog.latest.erasure import erased, erased_inputs, waiting
 from lakelog.latest.erasure.erased import Erasure, Note
 from lakelog.latest.erasure.erased_keys import list_lineage
 from lakelog.latest.erasure.erased_versions import format_version
@@ -40,6 +40,7 @@ def register(log: TopicLog, target: KeyDigests, end: LogEnd, intent: Intent) -> 
     contents: dict[str, dict[str, Any]] = {
         erased.REQUEST: {**reference, "key_type": log.types.key.jsonValue()},
         erased.OFFSETS: offsets,
+        erased.UNREACHED: waiting.describe_unreached(log, end),
         erased.LIMITS: {
             **_describe_input(log, end, places),
             "is_reloading": intent.arguments.get("is_reloading", False),

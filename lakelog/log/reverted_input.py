@@ -64,9 +64,7 @@ def _list_places(load: Load, entries: Sequence[LedgerRow], mirror: str | None) -
     for entry in entries:
         position = entry.position
         if isinstance(position, KafkaOffsets) and load.reverted:
-            last = [[partition, *message] for partition, message in position.last.items()]
-            spans = _list_spans(position.list_ranges(entry.name))
-            yield entry.source, short_id, SkippedLoad(spans, last, position.topic_id)._asdict()
+            yield entry.source, short_id, describe_kafka_load(entry)
         elif isinstance(position, TableVersion):
             versions = {name: parse_table_version(name) for name in load.reverted_files}
             if load.reverted and not load.files:
@@ -77,6 +75,13 @@ def _list_places(load: Load, entries: Sequence[LedgerRow], mirror: str | None) -
                 table = None if is_first_read else ledger.to_entry(entry).content
                 if version is not None:
                     yield entry.source, name, {"table": table, "version": version}
+
+
+def describe_kafka_load(entry: LedgerRow) -> dict[str, Any]:
+    """Return the `SkippedLoad` of a Kafka source's ledger entry, as it is stored."""
+    position = KafkaOffsets.of(entry)
+    last = [[partition, *message] for partition, message in position.last.items()]
+    return SkippedLoad(_list_spans(position.list_ranges(entry.name)), last, position.topic_id)._asdict()
 
 
 def _list_spans(ranges: Mapping[int, tuple[int, int]]) -> list[list[int]]:

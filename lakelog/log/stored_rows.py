@@ -227,6 +227,16 @@ class LedgerRow(StoredRow):
         """For a withdrawn file, its path if the restore knew the source's directory."""
         return self.content.get("path")
 
+    @property
+    def is_held(self) -> bool:
+        """For a withdrawn entry, whether runs wait for a decision before they load its input again."""
+        return "held" in self.content
+
+    @property
+    def held_versions(self) -> list[str]:
+        """For a held entry of a Delta table, the names of the versions that had records."""
+        return list(self.content.get("held", ()))
+
     def end_life(self, epoch: int) -> LedgerRow:
         """Return the entry with a note that it was in the ledger until ``epoch`` started."""
         return self.with_fields(taken=self.taken_ms, lives=[*map(list, self.lives), [self.epoch, epoch]])
@@ -238,7 +248,7 @@ class LedgerRow(StoredRow):
 
     def reinstate(self) -> LedgerRow:
         """Return a withdrawn entry as a row of its source's segment again."""
-        return replace(self, segment=self.content["segment"]).without_fields("segment", "path")
+        return replace(self, segment=self.content["segment"]).without_fields("segment", "path", "held")
 
 
 def build_entry_key(name: str, revision: int) -> str:

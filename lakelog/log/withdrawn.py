@@ -62,17 +62,21 @@ def read_withdrawn_files(log: TopicLog) -> WithdrawnFiles:
     if not removed:
         return WithdrawnFiles([], [])
     active = _read_files(log, f"segment IN ({format_sql_list({file.reinstate().segment for file in removed})})")
+    return WithdrawnFiles(select_pending_files(removed, active), [file for file in active if not file.is_reverted])
+
+
+def select_pending_files(removed: Sequence[LedgerRow], active: Sequence[LedgerRow]) -> list[LedgerRow]:
+    """Select the withdrawn files that the ``active`` entries show neither as loaded again nor as reverted."""
     keys = {(file.source, file.key) for file in active}
     epochs = {(file.source, file.checksum): file.epoch for file in sorted(active, key=lambda file: file.epoch)}
     newest = {(file.source, file.key): file for file in sorted(removed, key=lambda file: file.withdrawal_epoch)}
-    pending = [
+    return [
         file
         for key, file in newest.items()
-        if key not in keys and not file.is_skipped
+        if file.is_file and key not in keys and not file.is_skipped
         # The file may have come back under another name.
         if epochs.get((file.source, file.checksum), -1) < file.withdrawal_epoch
     ]
-    return WithdrawnFiles(pending, [file for file in active if not file.is_reverted])
 
 
 def _read_files(log: TopicLog, condition: str) -> list[LedgerRow]:

@@ -28,6 +28,7 @@ class Takeover:
         sources: The ledger keys of the topic's first sources. Sources that are added later load like any other.
         unsampled: The keys of the sources that were empty, so that their columns are still unknown.
         is_reloaded: A replacement has dropped the adopted rows, so the old job's position no longer applies.
+        differences: The findings that the input from before the adoption gives other rows than the table has.
     """
 
     table_version: int
@@ -36,6 +37,7 @@ class Takeover:
     sources: list[str] = field(default_factory=list)
     unsampled: list[str] = field(default_factory=list)
     is_reloaded: bool = False
+    differences: list[str] = field(default_factory=list)
 
     @classmethod
     def parse(cls, properties: Mapping[str, str]) -> Takeover | None:

@@ -18,6 +18,7 @@ from lakelog.api.operations import publishing, snapshots
 from lakelog.api.operations.compaction import cleaning
 from lakelog.api.operations.merge import confirm_merged
 from lakelog.api.operations.topics import reloading
+from lakelog.api.operations.waiting_input import has_unreached
 from lakelog.api.topic import Topic
 from lakelog.compaction.expiry import KnownExpiry
 from lakelog.compaction.findings import save_findings
@@ -146,6 +147,8 @@ def append(work: RunContext, on_progress: ProgressCallback) -> StepResult:
     may_skip = not reloading.is_reloading(work.reader._context)
     if may_skip and work.is_idle and digest is not None and digest == work.previous["schedule"].get("sources"):
         return _build_append_result([_clear(source) for source in work.recall("append")["report"]["sources"]], None)
+    # It also records what waited at an erasure. Input that arrives later must not count as that.
+    may_skip = may_skip and not work.inspect(lambda topic: has_unreached(topic._context, work.sources))
     if may_skip and work.open_with_spark is not None and (idle := _report_if_idle(work)) is not None:
         result = _build_append_result(idle, None)
     else:

@@ -17,6 +17,7 @@ from lakelog.model.retry import retry_on_conflict
 from lakelog.model.transform import Deliveries, Returned
 from lakelog.model.warning import log_warning
 from lakelog.sources import checkouts, loaded_with
+from lakelog.sources.held import check_epoch, obey_holds
 from lakelog.sources.protocol import ProgressCallback, Source, ignore_progress
 from lakelog.sources.transform_report import report_transform
 from lakelog.storage import own_session, table_properties
@@ -37,11 +38,12 @@ def append_from(
     All sources are checked before any record is written. The check may record a Kafka topic's starting offsets.
 
     Raises:
-        InvalidRequest: There are no sources.
+        InvalidRequest: There are no sources, or a restore holds their input.
         Refused: The topic is paused (TOPIC_PAUSED), or it was adopted and needs a position (POSITION_UNKNOWN).
         LakelogError: A source failed. Earlier batches stay in the log; ``details["sources"]`` lists finished sources.
     """
     from lakelog.api.operations.topics.reloading import finish_if_loaded
+    from lakelog.api.operations.waiting_input import record_loaded, record_waiting
     from lakelog.sources.adoption import take_over
 
     if not sources:
@@ -52,19 +54,27 @@ def append_from(
     if topic._context.pause is not None:
         topic.refresh()
         stop_if_paused(topic.name, topic._context.properties)
-    sources = prepare_sources(topic._context, sources)
-    for note in take_over(topic, sources):
-        log_warning("%s: %s", topic.name, note)
-    for source in sources[1:]:
-        source.check(topic)
+    context = topic._context
+    sources = prepare_sources(context, sources)
+    unreached = record_waiting(context, sources)
+    for identity in unreached:
+        message = "%s: an erasure could not ask %s what waited there, so its keys stay out of all that waits now."
+        log_warning(message, topic.name, identity)
     results: list[Taken] = []
-    try:
-        for source in sources:
-            with own_session.run_operation(topic.log.spark):
-                results.append(_append_source(topic, source, on_progress))
-    except LakelogError as error:
-        error.details = {**error.details, "sources": [result.to_dict() for result in results]}
-        raise
+    with obey_holds(context, sources):
+        for note in take_over(topic, sources):
+            log_warning("%s: %s", topic.name, note)
+        for source in sources[1:]:
+            source.check(topic)
+        try:
+            for source in sources:
+                with own_session.run_operation(topic.log.spark):
+                    results.append(_append_source(topic, source, on_progress))
+                if unreached.get(source.identity) is False:
+                    record_loaded(context, source.identity)
+        except LakelogError as error:
+            error.details = {**error.details, "sources": [result.to_dict() for result in results]}
+            raise
     finish_if_loaded(topic._context, results)
     return results
 
@@ -137,6 +147,7 @@ def try_append(
     """
     from lakelog.sources.native_files import append_parquet
 
+    check_epoch(topic.name, epoch)
     result = None
     returned: list[Returned] = []
     if isinstance(records, Deliveries):
@@ -165,6 +176,7 @@ def try_record(topic: Topic, token: SourceToken, epoch: int) -> Appended | None:
 
     if not topic.log.spark:
         return try_append(topic, [], token, epoch)
+    check_epoch(topic.name, epoch)
     try:
         topic._context.prepare_write()
         result = append_prepared(topic._context, [], FileOptions(), AppendOptions(token=token, epoch=epoch))

@@ -6,6 +6,7 @@ command parses lakelog.toml, so a source's module imports what is slow to load o
 
 from __future__ import annotations
 
+import enum
 import os
 from abc import ABC, abstractmethod
 from collections.abc import Callable, Collection, Mapping, Sequence
@@ -54,6 +55,14 @@ class Backlog:
     size_bytes: int | None
     report: Taken
     is_text: bool = False
+
+
+class Removed(enum.Enum):
+    """What has become, in its source, of the input that a restore removed."""
+
+    WAITING = "waiting"  # The source would deliver some of it again.
+    CORRECTED = "corrected"  # Some of it was corrected.
+    GONE = "gone"  # The source would deliver none of it.
 
 
 class Source(ABC):
@@ -225,6 +234,17 @@ class Source(ABC):
             LakelogError: The source cannot be read.
         """
         return []
+
+    def judge_removed(self, log: TopicLog, entries: Sequence[LedgerRow]) -> Removed:
+        """Say whether runs must hold these loads, which a restore has removed. A database's are never held."""
+        return Removed.GONE
+
+    def list_waiting(self, log: TopicLog) -> dict[str, int] | None:
+        """Return the positions of all that has arrived, as `erased_inputs` names them. None if only a load can tell.
+
+        The default fits a source of current rows, in which nothing waits.
+        """
+        return {}
 
     def read_digest(self, spark: SparkSession | None) -> str | None:
         """Return text that changes whenever the source does, without reading the lake. None if that takes Spark.

@@ -7,7 +7,7 @@ from pathlib import Path
 import pytest
 from deltalake import DeltaTable
 
-from lakelog import InvalidRequest, LakelogWarning
+from lakelog import GateFailed, InvalidRequest, LakelogWarning
 from tests.adoption.shop import Folder, read_rows, read_version
 
 pytestmark = pytest.mark.classic("The CLI starts its own session")
@@ -139,13 +139,17 @@ def test_a_forgotten_mask_stops_the_switch_without_an_ordering_column(spark, cli
     ],
     ids=["wrong_value", "missing_filter"],
 )
-def test_without_a_trial_the_applied_input_gives_a_warning(spark, lake, table, tmp_path, options, finding):
+def test_without_a_trial_the_applied_input_stops_the_adoption_until_it_is_accepted(
+    spark, lake, table, tmp_path, options, finding
+):
     feed = Folder(spark, tmp_path)
     feed.send(1, [(1, 10, 1, "I"), (2, 20, 1, "I"), (3, 30, 1, "T")])
     spark.sql(f"CREATE TABLE {table} USING delta AS FROM VALUES (1, 10, 1), (2, 20, 1) AS t(id, qty, rev)")
     source = {"source": feed.location, "delete_when": "none", "starting_after": "1.json"}
+    with pytest.raises(GateFailed, match=finding):
+        lake.adopt("orders", "./orders", key_columns="id", **source, **options)
     with pytest.warns(LakelogWarning) as caught:
-        adopted = lake.adopt("orders", "./orders", key_columns="id", **source, **options)
+        adopted = lake.adopt("orders", "./orders", key_columns="id", **source, **options, accept_differences=True)
     (note,) = (note for note in adopted.notes if re.search(finding, note))
     assert any(note in str(warning.message) for warning in caught)
     assert read_rows(spark, table) == {1: (10, 1), 2: (20, 1)}

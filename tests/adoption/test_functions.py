@@ -71,7 +71,8 @@ def test_hashed_key_closed_orders_and_an_edited_function(spark, cli, tmp_path, m
     assert "earlier rows came from the old code" in compared.out + compared.err
     Path("silver.py").write_text(SILVER)
     Path("in/2.csv").write_text("id,qty,state,rev\n1,11,paid,2\n")
-    switched = json.loads(run(f"--json {ADOPT}").out)
+    assert unapplied in cli(ADOPT).err
+    switched = json.loads(run(f"--json {ADOPT} --accept-differences").out)
     assert sum("earlier rows came from the old code" in note for note in switched["notes"]) == 1
     assert sum(unapplied in note for note in switched["notes"]) == 1
     assert [bool(clause["problem"]) for clause in switched["clauses"]] == [False, True, False]

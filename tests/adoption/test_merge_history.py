@@ -134,6 +134,12 @@ UNAPPLIED = {
     ),
     "no_ordering": (merge(update=["(rev#12 > rev#22)"]), PLAIN, "WHEN MATCHED AND s.rev > t.rev THEN UPDATE"),
     "older": (merge(update=["(rev#12 < rev#22)"]), ORDERED, "WHEN MATCHED AND s.rev < t.rev THEN UPDATE"),
+    "other_key": (merge(), {"keys": ["hash"]}, "ON t.id = s.id"),
+    "other_key_and_pruning": (
+        merge(on=f"({ON} AND (rev#22 > 5))"),
+        {"keys": ["hash"]},
+        "ON t.id = s.id AND t.rev > 5",
+    ),
     "longer_key": (merge(), {"keys": ["id", "rev"]}, "ON t.id = s.id"),
     "inverted_marker": (
         merge(delete=["(op#15 = D)"], update=[]),
@@ -194,6 +200,16 @@ def test_an_order_whose_direction_is_unknown_does_not_make_ties_count():
     found = review_commits(parameters, **ORDERED)
     assert (found.clauses[1].state, found.open_clauses) == ("not checked", [])
     assert "order_by='rev'" in review(parameters, order=["made"])[1].problem
+
+
+@pytest.mark.parametrize("rules", [PLAIN, DELETING])
+@pytest.mark.parametrize("first_load", [[], [{"operation": "WRITE", "operationParameters": {"mode": "Overwrite"}}]])
+def test_deleting_the_keys_of_a_batch_and_appending_it_is_an_upsert(first_load, rules):
+    delete = merge(delete=[None], update=[], insert=[])
+    append = {"operation": "WRITE", "operationParameters": {"mode": "Append"}}
+    assert [clause.state for clause in review(*first_load, delete, append, delete, **rules)] == ["applied", "applied"]
+    assert list_unapplied(review(delete, append, keys=["hash"])) == ["ON t.id = s.id"]
+    assert list_unapplied(review(delete, delete)) == ["WHEN MATCHED THEN DELETE"]
 
 
 def test_only_the_statements_that_the_job_still_runs_count():

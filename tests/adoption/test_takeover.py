@@ -199,7 +199,7 @@ def test_versions_rewrite_no_file_and_return_after_a_restore(shop):
     shop.run(**shop.source.position)
     assert shop.lake.spark.table(shop.sql_name).inputFiles() == files
     assert Lake(shop.lake.root).topic("orders").status().published.state == "current"
-    topic.restore("adopted", publish=True)
+    topic.resume(accept=topic.restore("adopted", publish=True).accept)
     shop.source.send(PENDING)
     shop.run(**shop.source.position)
     assert shop.read() == EXPECTED
@@ -221,7 +221,7 @@ def test_a_repeated_adoption_reads_the_rows_that_the_old_job_has_written_meanwhi
     options |= {"select": "*, 'new' AS created", "insert_only": "created", **shop.source.position}
     # Nothing tells the edit of order 5 from a wrong `select`.
     with pytest.warns(LakelogWarning, match=r"differs from the table in qty \(1\)"):
-        adopted = shop.lake.adopt("orders", shop.table, **options)
+        adopted = shop.lake.adopt("orders", shop.table, **options, accept_differences=True)
     shop.source.send(PENDING)
     shop.lake.run(adopted.configuration)
     assert shop.read() == {**EXPECTED, 7: (70, "new")}

@@ -54,7 +54,7 @@ def play(spark, folder, settings=None):
         run("15,000 changes", files)
         orders.revert(files[1], publish=True)
         check("revert", [files[0], files[2]])
-        orders.restore("before", publish=True)
+        orders.resume(accept=orders.restore("before", publish=True).accept)
         check("restore", files[:2])
         run("the next run", files)
     assert not trace.fallbacks, trace.fallbacks

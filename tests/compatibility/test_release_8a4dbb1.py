@@ -59,7 +59,7 @@ def test_sources_quarantine_and_snapshots_continue(spark, folder, clock):
     orders.requeue(key={"id": 9}, fix={"status": "'fixed'"})
     orders.merge()
     assert pairs(orders.latest()) == {**expected, 9: "fixed"}
-    orders.restore("first")
+    orders.resume(accept=orders.restore("first").accept)
     assert pairs(orders.latest()) == FIRST
     assert [result.files for result in load(folder, orders)] == [2, 1]
     assert pairs(orders.latest()) == {**MERGED, 4: "paid", 21: "raw"}

@@ -1,7 +1,6 @@
 """Erase lists of keys and the keys that meet a condition, and let maintenance finish the erasure."""
 
 import json
-import re
 
 import pytest
 from pyspark.sql.types import LongType, StringType
@@ -104,7 +103,7 @@ def test_the_command_and_the_job(spark, cli, tmp_path, monkeypatch):
     deliver("in", "d3.csv", "1,one,3,U")
     receipt = cli("erase people 2 4 9 --yes").out
     assert "found 2 of 3 keys" in receipt and "1 quarantined row without a readable key" in receipt
-    assert re.search("may bring a key back: (1 file|anything new) in", receipt)
+    assert "input that has already arrived" in receipt and "not reached" not in receipt
     run_printed(cli, receipt, "drop")
     status = cli("status people").out
     assert "1 open erasure of 3 keys" in status and "1 record in the quarantine" in status

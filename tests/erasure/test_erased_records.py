@@ -97,7 +97,7 @@ def test_consumed_files_stay_out_without_versions(lake, tmp_path):
     assert read_published(lake) == {1: "corrected"}
     assert len(topic.status().erasures) == 2
 
-    topic.restore(0)
+    topic.resume(accept=topic.restore(0).accept)
     deliver(folder, "d3.csv", "3,new,1,I")
     assert run(lake, config).counts["erased"] == 3
     assert read_published(lake) == {1: "corrected", 3: "new"}
@@ -119,7 +119,7 @@ def test_an_earlier_release_and_a_copy_keep_table_versions_out(lake, clock, tmp_
     topic.erase(2)
     delete_notes(lake)
     clock.tick(1)
-    topic.restore(version)
+    topic.resume(accept=topic.restore(version).accept)
     commit((2, "new"))
     copy = lake.copy_topic("people", "copy")
     append_from(copy, [source])

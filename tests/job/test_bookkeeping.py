@@ -131,7 +131,7 @@ def test_compaction_keeps_tokens_ledger_and_restore(lake, clock, tmp_path):
     assert run_lazily(lake, source) == ([], False)
     for writer in (topic, Lake(lake.root, clock=clock).topic("t")):
         assert writer.append([{"key": "late", "value": "x"}], token="7").offsets == {0: (9, 10)}
-    topic.restore("before")
+    topic.resume(accept=topic.restore("before").accept)
     assert [topic.append([{"key": "late", "value": "x"}], token=name).repeated for name in ("early", "7")] == [
         True,
         False,

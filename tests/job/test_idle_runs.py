@@ -107,7 +107,7 @@ def test_idle_runs_notice_what_becomes_due(lake, clock, tmp_path):
     deliver(tmp_path / "in", "2.ndjson", "c")
     assert [run_after(0), run_after(0)] == [(["append", "merge"], True), idle]
     # A restore withdraws the second file, although the directory is unchanged.
-    topic.restore("one")
+    topic.resume(accept=topic.restore("one").accept)
     assert "append" in run_after(0)[0]
     assert sorted(row["key"] for row in topic.latest().collect()) == ["a", "b", "c"]
 

@@ -94,6 +94,9 @@ def test_run_in_flight_does_not_undo_a_restore(lake, monkeypatch, writer):
     assert (report.exit_code, report.pause.reason) == (0, "restore to 0")
     assert (read_rows("orders"), lake.topic("orders").status().records) == ([], 0)
     lake.topic("orders").resume()
+    with pytest.raises(InvalidRequest, match="A restore of orders removed d1") as stop:
+        lake.run(config)
+    lake.topic("orders").resume(accept=stop.value.details["accept"])
     lake.run(config)
     assert read_rows("orders") == [(1, 10), (2, 20)]
 

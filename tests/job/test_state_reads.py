@@ -104,7 +104,7 @@ def test_later_runs_see_the_restore_and_revert_of_another_process(orders):
     assert orders.run() == ALL_WORK
 
     with act_as_another_process():
-        orders.topic.restore("first", publish=False)
+        orders.topic.resume(accept=orders.topic.restore("first", publish=False).accept)
     # The restore has withdrawn the file from the ledger, and closed the segment.
     assert orders.run() == ["append", "merge", "publish", "clean"]
     assert orders.read_published() == {1: "new", 2: "paid"}

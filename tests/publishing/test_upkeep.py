@@ -9,6 +9,7 @@ from pathlib import Path
 import pyarrow.parquet
 import pytest
 
+from lakelog.errors import Refused
 from lakelog.publishing import target
 from lakelog.storage import tables
 from tests.publishing.tables import create_published, get_name, put, read_published, summarize
@@ -44,8 +45,8 @@ def test_erasure_covers_the_table_and_its_change_files(lake):
 def test_a_table_that_rejects_an_erasure_loses_the_key_at_the_next_publish(lake):
     customers = create_published(lake)
     lake.spark.sql(f"ALTER TABLE {get_name(customers)} SET TBLPROPERTIES ('delta.appendOnly' = 'true')")
-    receipt = customers.erase({"id": 2})
-    assert f"the published table {lake.root}/customers/published" in [holder.where for holder in receipt.held]
+    with pytest.raises(Refused, match=f"could not be deleted from the published table {lake.root}/customers/published"):
+        customers.erase({"id": 2})
     assert customers.status().intent is None
     lake.spark.sql(f"ALTER TABLE {get_name(customers)} UNSET TBLPROPERTIES ('delta.appendOnly')")
     customers.publish()

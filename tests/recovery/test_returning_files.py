@@ -82,7 +82,7 @@ def test_a_file_that_is_corrected_without_a_revert_gets_advice(enter):
     enter("run --all")
     deliver("d2.csv", "2,2", "3,2")
     assert "restore the topic to a version before the first load of d2.csv" in enter("run --all")
-    enter("restore orders --to published:1")
+    enter(re.search("lakelog (resume .*)", enter("restore orders --to published:1"))[1])
     enter("run --all")
     assert read_amounts() == {1: 1, 2: 2, 3: 3}
 
@@ -118,3 +118,20 @@ def test_a_reverted_file_stays_out_of_a_replacement_until_it_is_reloaded(enter):
     enter("revert orders d2.csv --reload")
     enter("run --all")
     assert read_amounts() == {1: 2, 2: 3}
+
+
+def test_a_reverted_file_that_is_resent_stays_out_until_the_advice_is_followed(enter):
+    deliver("d1.csv", "1,1")
+    enter(INIT)
+    deliver("d2.csv", "1,0", "2,0")
+    enter("run --all")
+    enter("revert orders d2.csv")
+    Path("in/d2.csv").unlink()
+    deliver("d3.csv", "1,0", "2,0")
+    deliver("d4.csv", "3,4")
+    said = enter("run --all")
+    assert read_amounts() == {1: 1, 3: 4}
+
+    enter(re.search("a copy of the reverted d2.csv; .* `lakelog (revert .* --reload)`", said)[1])
+    enter("run --all")
+    assert read_amounts() == {1: 0, 2: 0, 3: 4}

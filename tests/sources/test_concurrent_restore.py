@@ -28,7 +28,7 @@ def restoring(topic: Topic) -> Callable[[int, int], None]:
 
     def tell(done: int, total: int) -> None:
         if left:
-            topic.restore(left.pop())
+            topic.resume(accept=topic.restore(left.pop()).accept)
 
     return tell
 
@@ -40,7 +40,7 @@ def looking(look: Callable[..., Any], topic: Topic) -> Callable[..., Any]:
     def looked(*args: Any) -> Any:
         listing = look(*args)
         if left:
-            topic.restore(left.pop())
+            topic.resume(accept=topic.restore(left.pop()).accept)
         return listing
 
     return looked

@@ -70,7 +70,7 @@ def test_overwritten_dump_after_a_revert_and_a_restore(lake, clock, tmp_path):
     topic.revert(topic.loads()[0])
     assert deliver("a") == (0, "b")
     assert deliver("c") == (1, "c")
-    topic.restore("second")
+    topic.resume(accept=topic.restore("second").accept)
     assert read_fresh(topic)[2][0] == "b"
     assert deliver("c") == (1, "c")
     assert deliver("c") == (0, "c")

@@ -190,7 +190,7 @@ def test_restore_rewinds_ledger(lake: Lake, clock: Clock, inbox: Path) -> None:
     topic.restore("before", log="keep")
     topic.merge()
     assert append_from(topic, [source])[0].files == 0
-    topic.restore("before", log="truncate")
+    topic.resume(accept=topic.restore("before", log="truncate").accept)
     again = append_from(topic, [source])[0]
 
     assert (names(again), again.known) == ([["b.ndjson", "c.ndjson"]], 1)
@@ -213,12 +213,12 @@ def test_forward_restore_recovers_ledger(lake: Lake, clock: Clock, inbox: Path) 
     topic.restore("with_b")
     assert append_from(topic, [source])[0].files == 0
     # The file is appended again on another branch of the log. Each snapshot has its own ledger.
-    topic.restore("with_a")
+    topic.resume(accept=topic.restore("with_a").accept)
     write(inbox, "c.ndjson", "c")
     assert names(append_from(topic, [source])[0]) == [["b.ndjson", "c.ndjson"]]
     topic.merge()
     topic.snapshot("with_c")
-    topic.restore("with_b")
+    topic.resume(accept=topic.restore("with_b").accept)
     assert names(append_from(topic, [source])[0]) == [["c.ndjson"]]
     topic.restore("with_c")
     assert append_from(topic, [source])[0].files == 0

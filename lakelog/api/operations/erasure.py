@@ -10,16 +10,16 @@ from typing import Any
 from lakelog.api.binding.context import TopicContext
 from lakelog.api.operations.snapshots import expire_snapshots
 from lakelog.api.operations.topics.reloading import is_reloading
+from lakelog.api.operations.waiting_input import record_waiting
 from lakelog.erasure import erase, matching, progress, published, receipt, redaction
 from lakelog.erasure.matching import Matches
 from lakelog.erasure.occurrences import KeyOccurrences, find_occurrences
 from lakelog.erasure.receipt import RESTRICTED_REMEDY
 from lakelog.erasure.targets import NOTHING_ERASED, KeyDigests
-from lakelog.errors import InvalidRequest
+from lakelog.errors import InvalidRequest, Refused
 from lakelog.ingest.inputs.key_lists import list_keys
 from lakelog.ingest.inputs.keys import parse_key
-from lakelog.latest.erasure import erased
-from lakelog.log import ledger
+from lakelog.latest.erasure import erased, waiting
 from lakelog.maintenance.transfer import export_registry
 from lakelog.metadata.tail import LogEnd, read_log_end
 from lakelog.model.hints import name_option, spell_command
@@ -29,6 +29,7 @@ from lakelog.model.retry import Attempts
 from lakelog.model.text import format_count
 from lakelog.model.topic_properties import TAKEOVER
 from lakelog.model.warning import log_warning
+from lakelog.publishing.alteration import REJECTED
 from lakelog.publishing.target import DEFAULT_NAME, is_same, locate
 from lakelog.snapshots import retention
 
@@ -46,13 +47,36 @@ def erase_keys(context: TopicContext, key: Any, *, keys: Any, where: str | None,
     matches = _choose_keys(context, [key] if key is not None else keys, where)
     result = _erase_listed(context, matches.keys, end, dry_run=dry_run)
     _warn_of_trial(context)
-    sources = filter(None, [*ledger.list_sources(context.log), end.tails[0].state.mirror])
+    unreached = _reach_sources(context, end, dry_run=dry_run) if matches.keys else []
+    if not dry_run:
+        _require_unpublished(result)
     return replace(
         result,
         matched=matches.keys if where is not None and dry_run else [],
         spared=matches.spared,
-        unread_input=[f"anything new in {source}" for source in sources],
+        unread_input=unreached,
     )
+
+
+def _require_unpublished(result: Erased) -> None:
+    """Raise `Refused` if readers can still query a key, because a published table has rejected the delete."""
+    if tables := [holder.where for holder in result.held if holder.remedy == receipt.PUBLISHED_REMEDY]:
+        raise Refused(
+            f"{result.topic}: the erased rows could not be deleted from {' and '.join(tables)}.",
+            effect="They have left the topic's other tables.",
+            fix="Correct the cause in the warning, and erase the keys again.",
+            name=REJECTED,
+            receipt=result.to_dict(),
+        )
+
+
+def _reach_sources(context: TopicContext, end: LogEnd, *, dry_run: bool) -> list[str]:
+    """Record the input that waits in the known sources. Return the sources for which the next run has to do that."""
+    declared = context.declared_sources.get(context.name, ())
+    answers = {} if dry_run else record_waiting(context, declared)
+    known = {identity for source in declared for identity in source.identities}
+    unknown = [source for source in waiting.list_loaded_sources(context.log, end) if source not in known]
+    return [*unknown, *(source for source, has_answered in answers.items() if not has_answered)]
 
 
 def _warn_of_trial(context: TopicContext) -> None:
@@ -114,6 +138,8 @@ def _remove_rows(context: TopicContext, target: KeyDigests, occurrences: KeyOccu
     known = {erasure.digest for erasure in erased.read_erasures(context.spark, context.root, context.uuid)}
     if target.digests <= known and not occurrences.in_tables:
         redaction.redact(context.log, target.quoted)
+        if context.declared_sources.get(context.name) or waiting.list_loaded_sources(context.log, end):
+            waiting.reopen(context.log, end, target.digests, now=context.clock())
         return
     attempts = Attempts(context.name, "could not start the erasure", effect=NOTHING_ERASED)
     while attempts.start_next():

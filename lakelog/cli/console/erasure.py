@@ -27,11 +27,13 @@ def print_erased(result: Erased, *, line: Callable[[str], None] = print_line) ->
         )
     if result.erased_at is not None and not result.dry_run:
         line(
-            f"  on the list of erased keys since {result.erased_at:%Y-%m-%d %H:%M} UTC: input that was already read and"
-            " versions that are not newer stay out. Any other record, or a direct append, brings a key back."
+            f"  on the list of erased keys since {result.erased_at:%Y-%m-%d %H:%M} UTC: input that has already arrived"
+            " and versions that are not newer stay out. Any other record, or a direct append, brings a key back."
         )
     if result.unread_input and result.keys:
-        line(f"  not read yet, and may bring a key back: {'; '.join(result.unread_input)}")
+        line(
+            f"  not reached, so the next run keeps the keys out of all that it finds: {'; '.join(result.unread_input)}"
+        )
     presence = "would stay" if result.dry_run and result.erased_at is None else "still present"
     for holder in result.held:
         line(

@@ -16,7 +16,8 @@ def describe_removed(result: Restored) -> Iterator[str]:
     """Yield the lines about a restore's removed inputs. Each command has its own."""
     for source in dict.fromkeys(item.source for item in result.reloading):
         names = _join([item for item in result.reloading if item.source == source])
-        yield f"the next run loads again, from {source}: {names}"
+        fate = "runs stop before they load again" if result.accept else "the next run loads again"
+        yield f"{fate}, from {source}: {names}"
     if result.lost:
         records = format_count(sum(item.records for item in result.lost), "record")
         yield f"cannot be loaded again, and only in the quarantine: {_join(result.lost)} ({records})"
@@ -24,6 +25,9 @@ def describe_removed(result: Restored) -> Iterator[str]:
     if result.keep_out:
         yield f"if {result.suspect} is the bad one, {then}keep it out with:"
         yield from (f"  {command}" for command in result.keep_out)
+    if result.accept and not result.dry_run:
+        yield "to load all of it again:"
+        yield f"  {spell_command('resume', result.topic, accept=result.accept)}"
     if result.bring_back:
         yield f"to {then}bring back {f'all but {result.suspect}' if result.suspect else 'those records'}:"
         yield from (f"  {command}" for command in result.bring_back)

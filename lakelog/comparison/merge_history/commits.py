@@ -9,7 +9,7 @@ from __future__ import annotations
 import itertools
 from collections import Counter
 from collections.abc import Mapping, Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from typing import TYPE_CHECKING, Any, NamedTuple
 
 from lakelog.comparison.merge_history.statements import Statement, parse_statement, select_current
@@ -118,14 +118,24 @@ def classify_commits(commits: Sequence[Any], columns: Mapping[str, str]) -> JobH
         commit for commit in commits if commit["version"] and not (preserves_data(commit) or get_metadata(commit))
     ]
     kinds = list(map(_name_kind, changes))
+    replacing = set()
+    for index, commit in enumerate(changes[1:], 1):
+        if (kinds[index], kinds[index - 1]) != ("MERGE", "INSERT"):
+            continue
+        statement = parse_statement(commit["version"], commit["operationParameters"] or {}, columns)
+        if statement is not None and statement.only_deletes:
+            replacing.add(statement.shape)
     manual = set(MANUAL_KINDS) - _find_kinds_of_job(kinds)
+    if replacing and UPSERT not in kinds:
+        manual -= {"MERGE", "INSERT"}
     writes = [Write(row["version"], kind, kind in manual, row) for row, kind in zip(changes, kinds, strict=True)]
     examined = [write for write in writes if not write.is_manual][:EXAMINED_WRITES]
     parsed = [parse_statement(write.version, write.row["operationParameters"] or {}, columns) for write in examined]
     statements = [statement for statement in parsed if statement is not None]
     # What the job did before its oldest MERGE, such as its first load, is over.
     has_other_writes = bool(statements) and None in parsed[: parsed.index(statements[-1])]
-    return JobHistory(commits, writes, columns, select_current(statements), has_other_writes)
+    current = [replace(item, is_replacing=item.shape in replacing) for item in select_current(statements)]
+    return JobHistory(commits, writes, columns, current, has_other_writes)
 
 
 def _name_kind(commit: Any) -> str:

@@ -121,13 +121,17 @@ class Judge:
         terms = list_terms(self._statement.on)
         comparisons = [logic.read_comparison(term, self._sides) for term in terms if _is_equality(term)]
         matched = [pair.target for comparison in comparisons if comparison for pair in comparison.pairs]
-        if len(comparisons) == len(terms) and all(comparisons):
-            if set(_fold(matched)) == set(_fold(keys)):
-                return [Finding(APPLIED, f"the key {', '.join(keys)}")]
-            if set(_fold(matched)) < set(_fold(keys)):
-                restart = _spell_restart(key_columns=",".join(matched))
-                problem = f"lakelog keeps a row for each {', '.join(keys)}."
-                return [Finding(NOT_APPLIED, f"{problem} To match rows as the job does, start again with {restart}.")]
+        is_plain = len(comparisons) == len(terms) and all(comparisons)
+        if is_plain and set(_fold(matched)) == set(_fold(keys)):
+            return [Finding(APPLIED, f"the key {', '.join(keys)}")]
+        # A statement that inserts nothing may be another step of the job, such as an update by a foreign key.
+        writes_rows = self._statement.is_replacing or any(item.action == "INSERT" for item in self._statement.clauses)
+        lacks_key = not set(_fold(keys)) <= set(_fold(list_names(self._statement.on)))
+        is_part_of_key = is_plain and set(_fold(matched)) < set(_fold(keys))
+        if matched and (is_part_of_key or (writes_rows and lacks_key)):
+            restart = _spell_restart(key_columns=",".join(matched))
+            problem = f"lakelog keeps a row for each {', '.join(keys)}, and the job matches on {', '.join(matched)}."
+            return [Finding(NOT_APPLIED, f"{problem} To match rows as the job does, start again with {restart}.")]
         return [UNCHECKED]
 
     def judge_clause(self, clause: Clause) -> list[Finding]:
@@ -141,7 +145,10 @@ class Judge:
         selected = [*self._where, *filters, *self._list_passed_over(clause)]
         is_marked = any(logic.implies(selected, marker) for marker in self._deletes)
         is_delete = clause.action == "DELETE" or (is_marked and clause.case == MATCHED)
-        if clause.action == "DELETE":
+        if self._statement.is_replacing and not filters:
+            is_delete = False
+            findings = [Finding(APPLIED, "updates the row, which the job deletes and appends again")]
+        elif clause.action == "DELETE":
             findings = [self._judge_delete(selected, is_marked=is_marked)]
         elif is_delete:
             findings = [self._judge_flagging(clause)]

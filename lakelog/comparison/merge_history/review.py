@@ -9,6 +9,7 @@ from lakelog.comparison.merge_history.commits import JobHistory
 from lakelog.comparison.merge_history.flags import guess_flag
 from lakelog.comparison.merge_history.judging import UNCHECKED, Finding, Judge, TopicRules, advise_flag
 from lakelog.comparison.merge_history.logic import Order
+from lakelog.errors import GateFailed
 from lakelog.model.hints import spell_option
 from lakelog.model.results.previews import APPLIED, NOT_APPLIED, NOT_CHECKED, MergeClause
 
@@ -28,6 +29,11 @@ class Review(NamedTuple):
     skips_unchanged: bool = False
     other_order: Order | None = None
     flag: str | None = None
+
+    @property
+    def has_unapplied(self) -> bool:
+        """Whether the history proves that the topic would write other rows than the job for some input."""
+        return any(clause.problem for clause in self.clauses)
 
     def list_warnings(self) -> list[str]:
         """Return a warning for each clause that the topic will not apply."""
@@ -98,3 +104,25 @@ def _judge_missing_clauses(
     if "UPDATE" in actions and "DELETE" not in actions and rules.delete_when and not (rules.flag or is_flagging):
         problem = f"lakelog removes a row for {spell_option('delete_when', rules.delete_when)}."
         yield "no WHEN MATCHED THEN DELETE", advise_flag(problem, guess_flag(history.columns))
+
+
+def review_key(history: JobHistory, keys: Sequence[str]) -> Review:
+    """Judge only the ON clauses. That is all that can be done for a topic whose input is unknown."""
+    judged = []
+    for statement in history.statements:
+        if statement.on is not None:
+            findings = Judge(statement, TopicRules(keys), history.columns).judge_join()
+            judged.append(_Judged(statement.version, statement.format_join(), findings))
+    return Review(clauses=[item.describe() for item in judged])
+
+
+def require_applied(review: Review, topic: str, *, effect: str) -> None:
+    """Raise `GateFailed` if the topic would not apply a clause of the job that it is about to replace."""
+    if review.has_unapplied:
+        raise GateFailed(
+            f"{topic}: {' '.join(review.list_warnings())}",
+            effect=effect,
+            fix=f"If lakelog is to differ from the old job in that, add {spell_option('accept_differences')}.",
+            name="SOURCE_DIFFERS",
+            clauses=[clause.to_dict() for clause in review.clauses if clause.problem],
+        )

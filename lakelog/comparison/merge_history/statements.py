@@ -49,12 +49,14 @@ class Statement:
     Attributes:
         version: The version that it committed.
         sides: `TARGET` or `SOURCE` for each column of the conditions, as far as the history tells.
+        is_replacing: It only deletes matching rows, and the job then appends its batch. Together, that is an upsert.
     """
 
     version: int
     on: Condition | None
     clauses: Sequence[Clause]
     sides: Mapping[Reference, str]
+    is_replacing: bool = False
 
     def spell(self, reference: Reference) -> str:
         """Write a column as ``t.name`` or ``s.name``, or without an alias if its side is unknown."""
@@ -68,6 +70,11 @@ class Statement:
         """Write a WHEN clause."""
         terms = "".join(f" AND {format_operand(term, self.spell)}" for term in list_terms(clause.condition))
         return f"WHEN {clause.case}{terms} THEN {clause.action}"
+
+    @property
+    def only_deletes(self) -> bool:
+        """Whether all it does is to delete the rows that its batch matches."""
+        return all((clause.case, clause.action) == (MATCHED, "DELETE") for clause in self.clauses)
 
     @property
     def shape(self) -> tuple[object, ...]:

@@ -306,14 +306,14 @@ def _maintain(work: JobContext) -> Outcome:
 
 
 def _erase(work: JobContext) -> Outcome:
-    from lakelog.job.commands.erase import build_arguments, measure_unread_input, require_one_choice
+    from lakelog.job.commands.erase import build_arguments, require_one_choice
 
     flags = EraseFlags.of(vars(work.given))
     texts = work.given.key or ()
     require_one_choice(texts, flags)
     topic = work.topic
     result = topic.erase(**build_arguments(topic, texts, flags), dry_run=flags.dry_run)
-    return Outcome(measure_unread_input(result, topic, work.settings.sources.get(topic.name, ())).to_json())
+    return Outcome(result.to_json())
 
 
 def _verify(work: JobContext) -> Outcome:

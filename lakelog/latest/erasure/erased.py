@@ -39,6 +39,8 @@ ANY_KEY = "*"
 LIST = "list"  # The digests of several keys, to which an intent refers.
 REQUEST = "request"  # A reference to the digests, and the type of the keys that were hashed.
 LIMITS = "limits"  # The input that was consumed, and the last version of each key.
+WAITING = "waiting"  # The input that had arrived but was not consumed. See `waiting`.
+UNREACHED = "unreached"  # The sources whose waiting input is not recorded yet.
 OFFSETS = "offsets"  # The partition and offset of each erased record, by load.
 CHECK = "check"  # The places that still had the keys at the last search.
 SAME_ROW = "t.uuid = s.uuid AND t.id = s.id AND t.digest = s.digest"

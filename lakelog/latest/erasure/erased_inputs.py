@@ -12,14 +12,14 @@ import hashlib
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, replace
 from functools import cached_property
-from typing import Any, NamedTuple
+from typing import Any, NamedTuple, Protocol
 
 from lakelog.ingest.sharing import FileIndex
 from lakelog.latest.erasure import erased
 from lakelog.latest.erasure.erased import Erasure, Note
 from lakelog.log import ledger
 from lakelog.log.ledger import LedgerEntry, SourceToken
-from lakelog.log.source_positions import ChangeStreamOffsets, KafkaOffsets, TableVersion
+from lakelog.log.source_positions import ChangeStreamOffsets, KafkaOffsets, StreamingBatch, TableVersion
 from lakelog.log.stored_rows import select_entries
 from lakelog.log.tokens import read_token_rows
 from lakelog.metadata.tail import LogEnd, read_log_end
@@ -167,6 +167,13 @@ def settle_reload(log: TopicLog, uuids: Sequence[str]) -> None:
         erased.update(log, [replace(note, content={**note.content, **settled}) for note in waiting])
 
 
+class Reached(Protocol):
+    """How far the input had come at each erasure."""
+
+    def find_position(self, erasure: str, names: Sequence[str]) -> int:
+        """Return the position of an input that has several names, or 0."""
+
+
 class Consumed:
     """The positions at each erasure of a topic and its ancestors."""
 
@@ -203,7 +210,13 @@ class SourceInput:
     def _files(self) -> FileIndex:
         return FileIndex(self.token.paths if self.token else ())
 
-    def find_first_new_line(self, src: str, consumed: Consumed, erasure: str) -> int:
+    @property
+    def is_stream(self) -> bool:
+        """Whether it is a batch of a streaming query, whose position only the query's checkpoint has."""
+        entries = self.token.entries if self.token else ()
+        return any(isinstance(entry.position, StreamingBatch) for entry in entries[:1])
+
+    def find_first_new_line(self, src: str, consumed: Reached, erasure: str) -> int:
         """Return the ``line`` from which the records of a request's ``src`` had not been consumed before an erasure."""
         entries = self.token.entries if self.token else ()
         position = entries[0].position if entries else None
@@ -220,7 +233,7 @@ class SourceInput:
         partition = src if isinstance(position, ChangeStreamOffsets) else src.rpartition("-")[2]
         return consumed.find_position(erasure, [_name(self.source, partition)])
 
-    def may_repeat(self, src: str, consumed: Consumed, erasure: str) -> bool:
+    def may_repeat(self, src: str, consumed: Reached, erasure: str) -> bool:
         """Return whether a ``src`` may mix rows from before an erasure with new rows, in unknown places.
 
         That holds for a whole table, for a file that has grown, and for a known path whose ledger entry was removed
@@ -233,6 +246,14 @@ class SourceInput:
             return token.entries[0].name == WHOLE_TABLE
         files = [file for file in self._find_files(token, src) if token.repeats_file or not file.revision]
         return bool(consumed.find_position(erasure, [_name(self.source, file.name) for file in files]))
+
+    def has_changed(self, src: str, waiting: Reached, erasure: str) -> bool:
+        """Return whether a ``src`` is a file that waited at an erasure, and may have been written on since."""
+        token = self.token
+        if token is None or not token.entries or token.entries[0].position is not None:
+            return False
+        files = [file for file in self._find_files(token, src) if not file.revision]
+        return bool(waiting.find_position(erasure, [_name(self.source, file.name) for file in files]))
 
     def _find_files(self, token: SourceToken, src: str) -> Sequence[LedgerEntry]:
         """Return the file of a ``src``, or all parts of a dump."""

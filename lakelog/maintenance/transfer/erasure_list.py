@@ -14,7 +14,7 @@ from lakelog.latest.erasure.erased import Erasure, Note
 from lakelog.model.topic_log import TopicLog
 
 # The notes that appends read. The others are about the erasure's progress in the original lake.
-NOTE_KINDS = (erased.REQUEST, erased.LIMITS)
+NOTE_KINDS = (erased.REQUEST, erased.LIMITS, erased.WAITING, erased.UNREACHED)
 
 
 def read_entries(log: TopicLog, lineage: Sequence[str]) -> list[dict[str, Any]]:

@@ -50,7 +50,8 @@ class Erased(Result):
         found: How many of them the log, the latest table or the quarantine had.
         matched: In a dry run with a condition, the keys that would be erased.
         spared: The live keys that were left alone, because only a row other than their current row met the condition.
-        unread_input: The input that the topic has not read yet, and that may therefore bring a key back.
+        unread_input: The sources that could not be asked what waits in them. The next run keeps the keys out of all
+            input that it finds there.
     """
 
     topic: str

@@ -108,7 +108,8 @@ class Restored(Result):
         publish_error: The error that prevented that publish, as JSON.
         warnings: Anything else that needs attention, as sentences.
         returning: Partition to the offset range [first, end) that an earlier version of the log supplies.
-        reloading: The removed files and positions that their sources will read again, oldest first.
+        reloading: The removed files and positions that their sources can read again, oldest first.
+        accept: If runs hold that input, the id with which `Topic.resume` lets all of it load again.
         lost: The removed inputs that nothing will load again: files that have left their directory, expired Kafka
             offsets and table versions, the batches of a stream, and direct appends. The quarantine has their records.
         suspect: The name of the first removed input. The following commands assume that it is the bad one.
@@ -132,6 +133,7 @@ class Restored(Result):
         "reloading",
         "lost",
         "keep_out",
+        "accept",
         "bring_back",
         "view",
         "undo",
@@ -167,6 +169,7 @@ class Restored(Result):
     suspect: str | None = None
     keep_out: list[str] = field(default_factory=list)
     bring_back: list[str] = field(default_factory=list)
+    accept: list[str] = field(default_factory=list)
     view: str | None = None
 
     def _list_warnings(self) -> list[str]:

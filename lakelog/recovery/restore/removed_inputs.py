@@ -96,6 +96,7 @@ def list_removals(appends: Appends, batches: Iterable[str], entries: Sequence[Le
     directories = locate_directories(appends)
     listing = Directories()
     revisions = {(entry.source, entry.name, entry.revision) for entry in entries}
+    from_sources = {entry.batch for entry in entries}
     removals = []
     for entry in entries:
         load = loads.get(entry.batch)
@@ -107,12 +108,16 @@ def list_removals(appends: Appends, batches: Iterable[str], entries: Sequence[Le
             removals.append(Removal(removed, is_overwritten or listing.lacks(path), entry, path))
         elif load is not None and isinstance(entry.position, TableVersion) and len(load.files) > 1:
             removals += _list_versions(appends, load, entry)
-        elif load is not None and load.position is not None:
-            removed = RemovedInput(load.position, source, load.id, _count_records(appends, load.id))
+        elif load is not None and load.reverted:
+            continue
+        elif load is not None and (load.position is not None or not appends.get_entries(load.id)):
+            removed = RemovedInput(
+                load.position or _name_append(load), source, load.id, _count_records(appends, load.id)
+            )
             # A streaming query keeps its position in its own checkpoint.
             removals.append(Removal(removed, source.startswith("stream "), entry))
     for load in (loads[batch] for batch in batches if batch in loads):
-        if not appends.get_entries(load.id) and not load.reverted:
+        if not appends.get_entries(load.id) and not load.reverted and load.id not in from_sources:
             removed = RemovedInput(_name_append(load), None, load.id, _count_records(appends, load.id))
             removals.append(Removal(removed, is_lost=True))
 
@@ -131,7 +136,9 @@ def list_removals(appends: Appends, batches: Iterable[str], entries: Sequence[Le
 def _list_versions(appends: Appends, load: Load, entry: LedgerRow) -> Iterator[Removal]:
     """Describe each table version of a shared append, so that the advice reverts only the first."""
     for path in load.files:
-        records = 0 if path in load.reverted_files else _count_records(appends, load.id, path)
+        if path in load.reverted_files:
+            continue
+        records = _count_records(appends, load.id, path)
         removed = RemovedInput(f"version {parse_table_version(path)}", entry.source, load.id, records)
         yield Removal(removed, is_lost=False, entry=entry, path=path)
 

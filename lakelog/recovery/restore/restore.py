@@ -40,7 +40,7 @@ from lakelog.model.names import TableRef
 from lakelog.model.retry import Attempts
 from lakelog.model.topic_log import TopicLog
 from lakelog.quality import quarantine, requeue
-from lakelog.recovery.restore import epochs, removed_inputs
+from lakelog.recovery.restore import epochs, hold, removed_inputs
 from lakelog.recovery.restore.plan import KEEP, RestoreTarget, get_truncated_ranges, read_progress_from
 from lakelog.recovery.restore.reinstatement import Reinstatement
 from lakelog.snapshots import retention
@@ -58,6 +58,7 @@ class RestorePlan:
 
     ``epoch`` is None if the log is kept. ``last`` maps each partition to the epoch of the target's last record.
     ``taken`` is the epoch of the target itself. ``reinstatement`` is set if an earlier version of the log is needed.
+    With ``holds``, runs do not load the removed input again by themselves. See `hold`.
     """
 
     version: int
@@ -68,6 +69,7 @@ class RestorePlan:
     last: Mapping[int, int]
     taken: int
     reinstatement: Reinstatement | None = None
+    holds: bool = False
 
     @classmethod
     def from_intent(cls, intent: Intent) -> RestorePlan:
@@ -89,6 +91,7 @@ class RestorePlan:
             last=last,
             taken=arguments.get("taken", 0),
             reinstatement=reinstatement,
+            holds=arguments.get("holds", False),
         )
 
     def to_arguments(self) -> dict[str, Any]:
@@ -105,6 +108,8 @@ class RestorePlan:
             "last": last,
             "taken": self.taken,
         }
+        if self.holds:
+            arguments["holds"] = True
         if found := self.reinstatement:
             arguments["reinstatement"] = {
                 "version": found.version,
@@ -156,6 +161,7 @@ def begin(
     now: int,
     more: BatchRows = (),
     reinstatement: Reinstatement | None = None,
+    holds: bool = False,
 ) -> Intent | None:
     """Commit the intent to every partition. If the log changed concurrently, write nothing and return None.
 
@@ -165,9 +171,11 @@ def begin(
         mode: ``truncate`` or ``keep``.
         damaged: also repair a manual RESTORE or DELETE: rewrite lost batch rows and mark missing records as removed.
         more: batch rows to rewrite in the same commit.
+        holds: hold the removed input.
     """
     epoch = None if mode == KEEP else 1 + (epochs.find_highest_epoch(log, end) if damaged else end.epoch)
-    intent = Intent(RESTORE, uuid.uuid4().hex, build_plan(target, cuts, epoch, reinstatement).to_arguments())
+    plan = replace(build_plan(target, cuts, epoch, reinstatement), holds=holds)
+    intent = Intent(RESTORE, uuid.uuid4().hex, plan.to_arguments())
     states = {index: tail.state.next(intent.id, intent=intent) for index, tail in end.tails.items()}
     if damaged:
         missing = inspection.find_missing_ranges(log)
@@ -262,6 +270,8 @@ def _truncate_log(
         identity = uuid.uuid4().hex
         earlier = {} if plan.reinstatement is None else plan.reinstatement.read_tails(log)
         changes = plan.plan_ledger(log, end, appends)
+        if plan.holds:
+            changes = hold.mark_held(changes, appends, end, plan.cuts, plan.epoch)
         states = {}
         control_rows = [row.encode() for row in changes.written]
         for index, cut in sorted(plan.cuts.items()):

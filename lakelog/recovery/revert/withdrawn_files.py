@@ -61,7 +61,7 @@ def mark_reverted(log: TopicLog, end: LogEnd, files: Sequence[LedgerRow], *, now
 
     The same commit starts an epoch at the log end, which fences a run that has planned to load them.
     """
-    _relabel_records(log, files)
+    relabel_records(log, [(file.batch, get_path(file)) for file in files])
     rows = [ledger.mark_reverted(file.reinstate()).with_fields(unplaced=True).encode() for file in files]
     identity = uuid.uuid4().hex
     epoch = end.epoch + 1
@@ -72,10 +72,17 @@ def mark_reverted(log: TopicLog, end: LogEnd, files: Sequence[LedgerRow], *, now
     return state.change_state(log, end, states, REVERT, now=now, more=rows, of_state=False) is not None
 
 
-def _relabel_records(log: TopicLog, files: Sequence[LedgerRow]) -> None:
-    """Give the files' records in the quarantine the reason REVERTED, so that a requeue of RESTORED leaves them out."""
+def relabel_records(log: TopicLog, inputs: Sequence[tuple[str, str | None]]) -> None:
+    """Give removed records in the quarantine the reason REVERTED, so that a requeue of RESTORED leaves them out.
+
+    Each of the ``inputs`` is the id of a load, with one of its files or None for all of it.
+    """
     file = F.col("file")
-    is_chosen = any_of([(F.col("load") == item.batch) & (file.isNull() | (file == get_path(item))) for item in files])
+    conditions = []
+    for load, path in inputs:
+        is_of_load = F.col("load") == load
+        conditions.append(is_of_load if path is None else is_of_load & (file.isNull() | (file == path)))
+    is_chosen = any_of(conditions)
     records = quarantine.read_rows(log).filter(is_chosen & (F.col("reason") == quarantine.RESTORED))
     quarantine.update_rows(
         log, records, "WHEN MATCHED THEN UPDATE SET t.reason = s.reason", reason=F.lit(quarantine.REVERTED)

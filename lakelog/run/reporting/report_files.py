@@ -8,6 +8,7 @@ from __future__ import annotations
 import contextlib
 import datetime
 import os
+import stat
 import tempfile
 from collections.abc import Iterator, Mapping, Sequence
 from pathlib import Path
@@ -21,6 +22,9 @@ from lakelog.run.reporting.cycles import SHOWN_COUNTS
 if TYPE_CHECKING:
     from prometheus_client.samples import Sample
 
+# A report or a page can quote values from the data. Metrics cannot, and their collector runs as another user.
+OWNER_ONLY = 0o600
+WORLD_READABLE = 0o644
 LAST_SUCCESS = "lakelog_run_last_success_timestamp_seconds"
 MAX_STALENESS = "lakelog_max_staleness_seconds"
 LAST_END = "lakelog_run_end_timestamp_seconds"
@@ -63,14 +67,23 @@ def require_writable(option: str, file: str | os.PathLike[str] | None) -> None:
         )
 
 
-def write(file: str | os.PathLike[str], text: str) -> None:
-    """Replace a file atomically. On `OSError`, the previous file is unchanged."""
+def write(file: str | os.PathLike[str], text: str, *, mode: int = OWNER_ONLY) -> None:
+    """Replace a file atomically, and keep its mode and group. A new file gets ``mode``.
+
+    On `OSError`, the previous file is unchanged.
+    """
     target = Path(file).absolute()
     descriptor, name = tempfile.mkstemp(prefix=f".{target.name}.", dir=target.parent)
     try:
         with open(descriptor, "w", encoding="utf-8") as stream:
             stream.write(text)
-        os.chmod(name, 0o644)
+        if target.exists():
+            previous = target.stat()
+            mode = stat.S_IMODE(previous.st_mode)
+            # Only a member of a group can give it a file.
+            with contextlib.suppress(PermissionError):
+                os.chown(name, -1, previous.st_gid)
+        os.chmod(name, mode)
         os.replace(name, target)
     except BaseException:
         with contextlib.suppress(OSError):
@@ -179,7 +192,7 @@ def _get_overdue_ms(run: Run) -> list[int]:
 
 def write_metrics(file: str | os.PathLike[str], runs: Sequence[Run]) -> None:
     """Replace a metrics file with the runs' metrics. On `OSError`, the previous file is unchanged."""
-    write(file, format_metrics(runs, _read_previous(file)))
+    write(file, format_metrics(runs, _read_previous(file)), mode=WORLD_READABLE)
 
 
 def list_topics(file: str | os.PathLike[str]) -> list[str]:

@@ -14,7 +14,7 @@ from typing import TYPE_CHECKING
 from lakelog.api.operations.appending.append import append_prepared, read_current_rows
 from lakelog.api.operations.appending.checklist import COPIED_ROW_CHECKS
 from lakelog.checks import adopted_keys
-from lakelog.errors import Damaged, InvalidRequest, NotFound, Refused
+from lakelog.errors import Damaged, GateFailed, InvalidRequest, NotFound, Refused
 from lakelog.ingest.inputs.mapping import translate_mapping_errors
 from lakelog.ingest.inputs.opening import FileOptions
 from lakelog.latest.erasure import erased_keys
@@ -29,6 +29,7 @@ from lakelog.model.results.previews import ColumnDifferences
 from lakelog.model.spark_functions import F
 from lakelog.model.text import choose_hint, format_count
 from lakelog.model.warning import warn
+from lakelog.publishing.adoption import is_on_trial
 from lakelog.sources.adoption import applied_events
 from lakelog.sources.adoption.code_changes import record_code
 from lakelog.sources.adoption.events import SourceEvents
@@ -48,16 +49,20 @@ NOTHING_LOADED = "Nothing was loaded, and the table is unchanged."
 
 
 @own_session.open_scope()
-def take_over(topic: Topic, sources: Sequence[Source], *, as_options: bool = False) -> list[str]:
+def take_over(
+    topic: Topic, sources: Sequence[Source], *, as_options: bool = False, is_accepted: bool = False
+) -> list[str]:
     """Move the sources of an adopted topic to the old job's position, unless that is done. Return warnings.
 
     A restore can take a position out of the ledger again, so the sources are checked once in each epoch.
 
     Args:
         as_options: Ask for a position as an option of ``adopt``, and not as a setting of the source.
+        is_accepted: Only warn if the applied input gives other rows than the table has. A trial always does.
 
     Raises:
         Refused: A source states no position, and the rows do not tell it (POSITION_UNKNOWN).
+        GateFailed: The applied input gives other rows (SOURCE_DIFFERS). In a run, that is a hazard instead.
 
     Cost: the first call reads each source up to four times, and joins its keys with the latest table.
     """
@@ -70,13 +75,15 @@ def take_over(topic: Topic, sources: Sequence[Source], *, as_options: bool = Fal
         state = Takeover.parse(topic._context.properties) or state
         identities = state.sources or [source.identity for source in sources]
         unsampled = set(state.unsampled if state.sources else identities)
+        is_accepted = is_accepted or is_on_trial(topic.log, topic._context.properties)
         notes: list[str] = []
+        differences = list(state.differences)
         for source in (source for source in sources if source.identity in identities):
             replay = source.open_replay(topic)
             if replay is None:
                 unsampled.discard(source.identity)
                 continue
-            steps = _Steps(topic, source, replay, as_options=as_options)
+            steps = _Steps(topic, source, replay, as_options=as_options, is_accepted=is_accepted)
             with translate_mapping_errors(source.mapping), tables.translate_errors(topic.name):
                 with tables.translate_input_errors():
                     lacking = steps.find_lacking_columns() if source.identity in unsampled else []
@@ -84,13 +91,15 @@ def take_over(topic: Topic, sources: Sequence[Source], *, as_options: bool = Fal
                 if not state.has_positions(epoch) and replay.has_events and not replay.is_started:
                     steps.ignore_volatile_columns(sources)
                     steps.skip_applied_events()
-                elif as_options and not replay.has_events and source.transform is not None:
+                elif not replay.has_events and (as_options or not state.sources):
                     steps.ignore_volatile_columns(sources)
                     steps.check_mapping(replay.end)
             if lacking is not None:
                 unsampled.discard(source.identity)
             notes += steps.notes
+            differences += steps.differences
         after = replace(state, epoch=epoch, sources=identities, unsampled=sorted(unsampled))
+        after = replace(after, differences=list(dict.fromkeys(differences)))
         if after != state:
             after.store(topic.log)
             topic.refresh()
@@ -117,16 +126,18 @@ def _advise_filling(name: str) -> str:
 
 
 class _Steps:
-    """The steps for one source. ``notes`` collects their warnings."""
+    """The steps for one source. ``notes`` collects their warnings, and ``differences`` those of `check_mapping`."""
 
-    def __init__(self, topic: Topic, source: Source, replay: Replay, *, as_options: bool) -> None:
+    def __init__(self, topic: Topic, source: Source, replay: Replay, *, as_options: bool, is_accepted: bool) -> None:
         self.topic = topic
         self.context = topic._context
         self.source = source
         self.replay = replay
         self.as_options = as_options
         self.events = SourceEvents(self.context, source, replay)
+        self.is_accepted = is_accepted
         self.notes: list[str] = []
+        self.differences: list[str] = []
 
     def _read_rows(self) -> DataFrame:
         return read_current_rows(self.context, self.context.log, self.context.prepare_write())
@@ -176,29 +187,51 @@ class _Steps:
         self.replay.skip_to(position)
 
     def check_mapping(self, position: Position) -> None:
-        """Warn if the applied events, or the newest dump, do not give the rows that the old job has made of them."""
+        """Stop if the applied events, or the newest dump, do not give the rows that the old job has made of them."""
         found = self._compare_columns(position)
-        if found is None:
-            return
-        difference = found.describe()
-        # With versions, the baseline reports these keys.
-        has_baseline = self.replay.has_events and applied_events.has_versions(self.context.log, self.events.volatile)
-        if difference is None and not has_baseline and found.found < found.keys:
-            difference = f"has {format_count(found.keys - found.found, 'key')} that the table lacks."
-        if difference is None:
+        difference = None if found is None else self._describe_difference(found)
+        if found is None or difference is None:
             return
         subject = f"the result of {self.source.transform}" if self.source.transform else str(self.source)
         opening = f"For the input that the old job has applied, {subject} {difference} Unless"
         if not self.replay.has_events:
             opening = f"For the newest dump, {subject} {difference} Unless the old job has yet to apply that dump,"
-        note = (
+        problem = (
             f"{opening} those rows were edited, or a lookup table has changed, the function or an option differs from"
-            " the job, and each run will write rows that the job would not. Check that before the next run."
+            " the job, and each run would write rows that the job would not."
         )
-        self.notes.append(note)
+        if not self.is_accepted:
+            self._stop(problem, found)
+        self.differences.append(problem)
+        self.notes.append(problem)
         if self.as_options:
             # A script may never show the notes.
-            warn(note, subject=self.topic.name)
+            warn(problem, subject=self.topic.name)
+
+    def _describe_difference(self, found: ColumnDifferences) -> str | None:
+        if not found.found and not self.replay.has_events and self._read_rows().filter("NOT tombstone").isEmpty():
+            return None
+        has_function = self.source.transform or self.source.mapping.computed
+        if not self.replay.has_events and not (has_function and self.as_options):
+            # Differences in only some rows are the changes of a dump that has arrived since the old job stopped.
+            columns = {name: count for name, count in found.columns.items() if 2 * count > found.compared}
+            return replace(found, columns=columns).describe()
+        # With versions, the baseline reports the keys that the table lacks.
+        has_baseline = self.replay.has_events and applied_events.has_versions(self.context.log, self.events.volatile)
+        if found.describe() is None and not has_baseline and found.found < found.keys:
+            return f"has {format_count(found.keys - found.found, 'key')} that the table lacks."
+        return found.describe()
+
+    def _stop(self, problem: str, found: ColumnDifferences) -> None:
+        if self.as_options:
+            raise GateFailed(
+                f"{self.topic.name}: {problem}",
+                effect=NOTHING_LOADED,
+                fix=f"Correct the cause, and repeat {name_invocation()}. If lakelog's rows are the right ones, add"
+                f" {spell_option('accept_differences')}.",
+                name="SOURCE_DIFFERS",
+                columns=found.columns,
+            )
 
     def _read_applied(self, position: Position) -> DataFrame | None:
         try:

@@ -23,6 +23,7 @@ from lakelog.model.names import quote_identifier
 from lakelog.model.records import UNUSED_FIELD, format_ddl
 from lakelog.model.text import format_count
 from lakelog.model.topic_defaults import REPLICATE_OVER_JDBC
+from lakelog.model.topic_log import TopicLog
 from lakelog.model.widening import build_struct
 from lakelog.sources.databases.config import FILE_TYPES, Database, matches
 from lakelog.sources.files.directory import DirectorySource, sort_names
@@ -66,6 +67,9 @@ class DatabaseSource(Source):
     def parse(cls, settings: Mapping[str, Any], where: str, folder: Any) -> Source:
         """Raise `InvalidConfig`."""
         raise InvalidConfig(f"{where} must be a section under [databases].")
+
+    def list_waiting(self, log: TopicLog) -> None:
+        """Return None, because a stream or a slot has the changes of all tables."""
 
     def check(self, topic: Topic) -> None:
         """Do nothing, because the reader has already read the stream or the slot."""

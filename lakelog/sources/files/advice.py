@@ -22,7 +22,7 @@ from lakelog.model.input_settings import (
 from lakelog.model.text import choose_hint, choose_source_hint, format_count
 from lakelog.sources.files.listing import File
 from lakelog.sources.files.name_order import ARRIVAL, MODIFIED, NAME
-from lakelog.sources.files.plan import WAIT_MINUTES
+from lakelog.sources.files.plan import REVERTED, WAIT_MINUTES
 from lakelog.sources.files.settings import DirectorySettings
 
 
@@ -41,13 +41,13 @@ def list_exclude(name: str) -> list[str]:
     return ["*".join(map(glob.escape, name.split("*"))) if name.endswith("*") else glob.escape(name)]
 
 
-def describe_reverted(topic: str, name: str) -> str:
-    """Say why a reverted file is skipped, and how to load it again."""
+def describe_reverted(topic: str, name: str, reason: str = REVERTED) -> str:
+    """Say why the reverted file of this name, or a copy of it, is skipped, and how to load it again."""
     how = choose_hint(
         f"call lake.topic({topic!r}).revert({name!r}, reload=True)",
         f"run {cli_hint('revert', topic, name, reload=True)}",
     )
-    return f"reverted; to load it again, {how}"
+    return f"{reason}; to load it again, {how}"
 
 
 def _spell_order(order: str) -> str:
@@ -170,7 +170,8 @@ def describe_edit(name: str, newer: str) -> str:
     """Warn of an old file whose new content loads as the newest, because its source orders files by arrival."""
     return (
         f"{name} has changed since it was loaded. Its earlier rows stay, and its new ones replace those of {newer}. If"
-        f" it is a correction, restore the topic to a version before the first load of {name}, and run again."
+        f" it is a correction, restore the topic to a version before the first load of {name}, let the"
+        " removed files load again as the restore shows, and run."
     )
 
 

@@ -5,7 +5,7 @@ from __future__ import annotations
 import posixpath
 import re
 from collections import Counter
-from collections.abc import Collection, Sequence
+from collections.abc import Collection, Iterable, Sequence
 from typing import NamedTuple
 
 from lakelog.log.ledger import LedgerEntry
@@ -70,11 +70,14 @@ class Originals:
         if new is None:
             return None
         equal = next(filter(None, map(self._entries.get, _list_keys(new))), [])
+        # A reverted file that gets here is to be loaded again, under whatever name it has by now.
+        if not equal or equal[-1].reload:
+            return None
         for old in reversed(equal):
             if self._is_moved(old, new):
                 return Match(old, MOVED)
-        # A part often stays the same from dump to dump. A reverted file is copied in order to load it again.
-        if not equal or delivery.has_parts or equal[-1].reverted:
+        # A part often stays the same from dump to dump.
+        if delivery.has_parts or equal[-1].reverted:
             return None
         return self._judge(equal[::-1], new)
 
@@ -122,6 +125,37 @@ class Originals:
             is_alike = self._order.is_same_series(equal[0].delivery, new.delivery)
             return Match(equal[0], UNCLEAR if is_alike else RESENT)
         return Match(equal[0], DISTINCT if self._order.is_random else UNCLEAR)
+
+
+class RevertedContents:
+    """The contents that were reverted, and are neither loaded again nor marked to be. They are bad under any name."""
+
+    def __init__(self, history: Iterable[LedgerEntry], contents: Contents) -> None:
+        """Index the entries of a ledger, which are given oldest first."""
+        self._contents = contents
+        newest = {key: entry for entry in history if not entry.skipped for key in _list_keys(entry)}
+        self._entries = {key: entry for key, entry in newest.items() if entry.reverted and not entry.reload}
+        self._sizes = {entry.unpacked.size if entry.unpacked else entry.size for entry in self._entries.values()}
+
+    @property
+    def deliveries(self) -> set[str]:
+        """The names under which those contents were reverted."""
+        return {entry.delivery for entry in self._entries.values()}
+
+    def find_original(self, delivery: Delivery) -> str | None:
+        """Return the name of the reverted delivery that has the content of each file of this one, if there is any."""
+        if not self._entries:
+            return None
+        originals = set()
+        for file in delivery.files:
+            if file.size not in self._sizes and strip_codec(file.name) == file.name:
+                return None
+            keys = _list_keys(self._contents.build_entry(file, delivery.name))
+            equal = [self._entries[key] for key in keys if key in self._entries]
+            if not equal:
+                return None
+            originals.add(equal[0].delivery)
+        return originals.pop() if len(originals) == 1 else None
 
 
 def _is_named_after(name: str, original: str) -> bool:

@@ -13,19 +13,21 @@ from lakelog.ingest.messages.decoding import normalize_decode
 from lakelog.ingest.options import FILE_OPTIONS, parse_value
 from lakelog.model.names import resolve_folder, to_local_path
 from lakelog.model.results import Taken
-from lakelog.sources.files import loading, subfolders, uploads
+from lakelog.sources.files import loading, pending, subfolders, uploads
 from lakelog.sources.files.deliveries import list_finished
 from lakelog.sources.files.listing import File, ends_line
 from lakelog.sources.files.plan import MTIME_TOLERANCE_MS, is_overdue
 from lakelog.sources.files.remainder import find_remaining_files
 from lakelog.sources.files.settings import DirectorySettings
-from lakelog.sources.protocol import Backlog, ProgressCallback, ignore_progress
+from lakelog.sources.protocol import Backlog, ProgressCallback, Removed, ignore_progress
 from lakelog.sources.remainder import Remainder
 
 if TYPE_CHECKING:
     from pyspark.sql import SparkSession
 
     from lakelog.api.topic import Topic
+    from lakelog.log.stored_rows import LedgerRow
+    from lakelog.model.topic_log import TopicLog
     from lakelog.sources.replay import Replay
     from lakelog.sources.sample import Sampler
 
@@ -107,6 +109,14 @@ class DirectorySource(DirectorySettings):
     def find_remainder(self, topic: Topic) -> Remainder:
         """List the files that the directory still has."""
         return find_remaining_files(topic, self)
+
+    def judge_removed(self, log: TopicLog, entries: Sequence[LedgerRow]) -> Removed:
+        """Look for the files, and for their corrections."""
+        return pending.judge_removed(log, self, entries)
+
+    def list_waiting(self, log: TopicLog) -> dict[str, int]:
+        """Name the files that are not loaded."""
+        return pending.list_waiting(log, self)
 
     def read_digest(self, spark: SparkSession | None) -> str | None:
         """Hash the files' names, sizes and modification times. None if a file is too young to trust its time."""

@@ -176,11 +176,13 @@ def report_plan(topic: str, source: DirectorySettings, plan: Plan, done: Sequenc
     """Report the appended batches and the skipped files. Files that were set aside or reverted are listed first."""
     skipped = sorted(
         plan.skipped.items(),
-        key=lambda item: (item[1] == bad_files.SET_ASIDE, item[1] == REVERTED, item[0]),
+        key=lambda item: (item[1] == bad_files.SET_ASIDE, item[1] in (REVERTED, *plan.reverted_copies), item[0]),
         reverse=True,
     )
     reasons = dict(skipped[:MAX_SKIPPED])
-    reasons |= {name: advice.describe_reverted(topic, name) for name, reason in reasons.items() if reason == REVERTED}
+    for name, reason in reasons.items():
+        if reason == REVERTED or reason in plan.reverted_copies:
+            reasons[name] = advice.describe_reverted(topic, plan.reverted_copies.get(reason, name), reason)
     return build_result(
         topic,
         source,

@@ -16,6 +16,7 @@ MTIME_TOLERANCE_MS = 3000
 WAIT_MINUTES = 30
 # How the reasons for obsolete files begin. They are stored in the ledger.
 COPY = "a copy of"
+REVERTED_COPY = "a copy of the reverted"
 OUTDATED = "older than the dump"
 REVERTED = "reverted"
 IN_SUBFOLDER = "in a subfolder"
@@ -71,6 +72,7 @@ class Plan:
         passed_over: The names of files that are empty or still being written.
         waiting: Why each incomplete dump does not load yet.
         skipped: Why each other file does not load.
+        reverted_copies: For each such reason that names a reverted delivery, its name.
         warnings: A notice for each delivery that is older by its name, but wins by the declared order of arrival.
     """
 
@@ -82,6 +84,7 @@ class Plan:
     passed_over: list[str] = field(default_factory=list)
     waiting: dict[str, str] = field(default_factory=dict)
     skipped: dict[str, str] = field(default_factory=dict)
+    reverted_copies: dict[str, str] = field(default_factory=dict)
     warnings: dict[str, str] = field(default_factory=dict)
 
     @property

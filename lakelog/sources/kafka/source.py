@@ -19,7 +19,7 @@ from lakelog.model.topic_log import TopicLog
 from lakelog.sources.kafka.offsets import LastMessages
 from lakelog.sources.kafka.settings import KafkaSettings, PinnedEnds
 from lakelog.sources.kafka.watch import Spans, count_unread, find_client, read_position
-from lakelog.sources.protocol import Backlog, ProgressCallback, build_result, ignore_progress
+from lakelog.sources.protocol import Backlog, ProgressCallback, Removed, build_result, ignore_progress
 from lakelog.sources.remainder import Remainder
 
 if TYPE_CHECKING:
@@ -65,6 +65,17 @@ class KafkaSource(KafkaSettings):
         from lakelog.sources.kafka.remainder import select_expired_ranges
 
         return select_expired_ranges(self, entries)
+
+    def judge_removed(self, log: TopicLog, entries: Sequence[LedgerRow]) -> Removed:
+        """Hold the offsets, because a message cannot be corrected."""
+        return Removed.WAITING
+
+    def list_waiting(self, log: TopicLog) -> dict[str, int] | None:
+        """Return the end offsets, if this process can ask the broker. Spark would wait minutes for one that is down."""
+        from lakelog.latest.erasure.erased_inputs import list_offsets
+
+        ends = self.watch().fetch_end_offsets()
+        return None if ends is None else list_offsets(self.identity, ends)
 
     def watch(self, *, is_continuous: bool = False) -> KafkaSource:
         """Return a source that asks the broker for its end offsets from this process."""

@@ -11,6 +11,7 @@ from dataclasses import replace
 from functools import cached_property
 from typing import TYPE_CHECKING
 
+from lakelog.erasure.change_files import is_erasure
 from lakelog.ingest.inputs.mapping import translate_mapping_errors
 from lakelog.log.loads import Appends
 from lakelog.metadata.commit_effects import read_effect
@@ -148,6 +149,11 @@ class VersionFacts(Facts):
 
     @cached_property
     def _feed(self) -> Changes | None:
+        commit = self._position.commits.get(self._version)
+        if commit is not None and is_erasure(commit.row):
+            # Its feed has only the keys, but a filter or another key needs the rows, which the old files still have.
+            with versions.tolerate_expiry(self._source.ref, f"compare version {self._version}"):
+                return self._compared.changes
         return versions.read_feed(self._spark, self._source.ref, self._version)
 
     @cached_property

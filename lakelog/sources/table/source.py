@@ -11,9 +11,9 @@ from lakelog.log.stored_rows import LedgerRow
 from lakelog.model.names import TableRef, resolve_root
 from lakelog.model.results import Taken
 from lakelog.model.topic_log import TopicLog
-from lakelog.sources.protocol import Backlog, ProgressCallback, ignore_progress
+from lakelog.sources.protocol import Backlog, ProgressCallback, Removed, ignore_progress
 from lakelog.sources.remainder import Remainder
-from lakelog.sources.table import guesses
+from lakelog.sources.table import guesses, pending
 from lakelog.sources.table.commits import are_due_to_pass, classify_commits
 from lakelog.sources.table.lineage import get_table_id
 from lakelog.sources.table.position import (
@@ -96,8 +96,8 @@ class TableSource(TableSettings):
         later = classify_commits(None, self.ref, table.history(count) if count > 0 else []).values()
         if len(later) != count or are_due_to_pass(self, later):
             return None
-        pending = len(select_pending(topic, self, last, later))
-        return Backlog(pending, None, report_versions(topic.name, self, [], get_version(last)))
+        versions = select_pending(topic, self, last, later)
+        return Backlog(len(versions), None, report_versions(topic.name, self, [], get_version(last)))
 
     def pin(self, start_spark: Callable[[], SparkSession]) -> TableSource:
         """Limit the source to the versions that the table has now."""
@@ -116,6 +116,14 @@ class TableSource(TableSettings):
         from lakelog.sources.table.remainder import select_expired_versions
 
         return select_expired_versions(log.spark, self, entries)
+
+    def judge_removed(self, log: TopicLog, entries: Sequence[LedgerRow]) -> Removed:
+        """Look for a RESTORE of the table that has taken back one of the versions."""
+        return pending.judge_removed(log, self, entries)
+
+    def list_waiting(self, log: TopicLog) -> dict[str, int]:
+        """Return the newest version."""
+        return pending.list_waiting(log, self)
 
     def read_digest(self, spark: SparkSession | None) -> str | None:
         """Return the id and version of a local table, or the newest commit of another if there is a session."""

@@ -77,6 +77,9 @@ class Contract:
         restored = self.operator.restore(first)
         assert restored["reloading"] and not restored["lost"]
         assert "could not be asked" not in " ".join(restored["warnings"])
+        assert bool(restored["accept"]) == (self.source != DATABASE)
+        if restored["accept"]:
+            self.operator.release(restored["accept"])
         self._expect("Restore", deliveries=1)
 
         self._deliver((3, 40), note="new")

@@ -105,6 +105,10 @@ class Episode:
         self.undo_command = self.operator.revert(self.feed.name_load(numbers, self.operator.topic))["undo"]
 
     def restore(self, index, after):
+        if held := self._go_to(index)["accept"]:
+            self.operator.release(held)
+
+    def _go_to(self, index):
         """Name the point by a version of the latest table and of the published table in turn."""
         names = self.points[index]
         result = self.operator.restore(names[len(self.model.deliveries) % len(names)])
@@ -115,7 +119,7 @@ class Episode:
         index, _ = argument
         model = self.model
         target = model.timeline[index]
-        result = self.restore(index, after)
+        result = self._go_to(index)
         self._compare(model.publish(target))
         removed = model.state.loaded - target.loaded
         assert bool(result["lost"]) == bool(removed & model.gone), result

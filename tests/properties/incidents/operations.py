@@ -113,9 +113,8 @@ def restore(model, random):
 
 
 def _restore(model, state):
-    if model.source.keeps == FILES:
-        # A reverted file stays out, unless the restored state has its rows. Other sources are rewound to before it.
-        state = state.revert(model.state.reverted - state.loaded)
+    # Reverted input stays out, unless the restored state has its rows.
+    state = state.revert(model.state.reverted - state.loaded)
     return replace(model.publish(state), way_back=model.state)
 
 
@@ -203,14 +202,11 @@ def compact(model, random):
 
 
 def erase(model, random):
-    """Erase a published key about which no input waits for its first read. The source still has the last choices."""
+    """Erase a published key, also from the input that waits. The source still has the last choices."""
     if len(model.erasures) == MAX_ERASURES:
         return
     kind = model.source.kind
-    seen = model.state.read.union(*(state.read for state in model.timeline))
-    # A replacement has not read anything yet, but its predecessor has.
-    unread = set(model.list_delivered(model.numbers - seen)).difference(model.shown)
-    spared = {change.id for change in unread} | {erasure.key for erasure in model.erasures}
+    spared = {erasure.key for erasure in model.erasures}
     in_source = dict(compute_rows(kind, model.list_delivered(model.state.loaded - model.gone)))
     published = {row[0] for row in model.rows}
 

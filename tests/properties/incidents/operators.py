@@ -5,9 +5,11 @@ import warnings
 from pathlib import Path
 
 import pyarrow as pa
+import pytest
 from deltalake import DeltaTable, QueryBuilder, write_deltalake
 
 from lakelog import Lake, LakelogWarning
+from lakelog.errors import InvalidRequest
 from lakelog.model.hints import spell_cli
 from lakelog.model.targets import TABLE_SETTINGS
 from tests.printed import split_command
@@ -154,6 +156,13 @@ class Terminal:
     def resume(self):
         self.follow(f"lakelog resume {self.name}")
 
+    def release(self, ids):
+        """Let the input load again that a restore holds. Unless the topic is paused, a run must stop at it first."""
+        if not self.is_paused():
+            result = self.cli(["run", "--all"])
+            assert result.code == InvalidRequest.exit_code and ids[0] in result.err, result.err
+        self.follow(spell_cli("resume", self.name, accept=ids))
+
     def is_paused(self):
         return self.topic.status().pause is not None
 
@@ -224,6 +233,12 @@ class Notebook:
 
     def resume(self):
         self.topic.resume()
+
+    def release(self, ids):
+        if not self.is_paused():
+            with pytest.raises(InvalidRequest, match=ids[0]):
+                self.run()
+        self.topic.resume(accept=ids)
 
     def is_paused(self):
         return self.topic.status().pause is not None

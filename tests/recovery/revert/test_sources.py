@@ -88,7 +88,7 @@ def test_a_bad_version_of_a_delta_source_is_not_loaded_again(lake, tmp_path):
     assert read(topic) == {1: "first", 2: "good"}
 
     # A restore rewinds the source, but not to below its starting version.
-    topic.restore(before)
+    topic.resume(accept=topic.restore(before).accept)
     assert [append_from(topic, [TableSource(path, starting_version=2)])[0].records for _ in range(2)] == [1, 0]
     topic.merge()
     assert read(topic) == {1: "first", 2: "good"}

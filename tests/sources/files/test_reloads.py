@@ -1,5 +1,6 @@
 """A reverted file whose load is not in the log takes its place by name when it is loaded again."""
 
+import gzip
 from dataclasses import replace
 
 import pytest
@@ -69,3 +70,27 @@ def test_an_outdated_dump_loads_once_all_newer_ones_are_reverted():
         topic.ledger[index] = replace(topic.ledger[index], reverted=True)
         assert (topic.run(), topic.rows) == (None, {1: expected})
         assert (topic.plan().loads, topic.plan().obsolete) == ([], [])
+
+
+@pytest.mark.parametrize("settings", [{}, {"sync": True}, {"file_order": "arrival"}])
+@pytest.mark.parametrize("copy", ["d2_resent.csv", "d9.csv", "d9.csv.gz", "again/d2.csv"])
+def test_a_reverted_file_stays_out_under_another_name_until_it_is_reloaded(copy, settings):
+    bad = HEADER + b"1,0\n"
+    folder = Folder()
+    topic = PlannedTopic(folder, **settings)
+    folder.write("d1.csv", HEADER + b"1,1\n")
+    folder.write("d2.csv", bad)
+    topic.run()
+    topic.rows = {1: 1}
+    topic.ledger[1] = replace(topic.ledger[1], reverted=True)
+    folder.remove("d2.csv")
+    folder.write(copy, gzip.compress(bad) if copy.endswith(".gz") else bad)
+    for _ in range(2):
+        assert (topic.run(), topic.rows, topic.plan().skipped) == (
+            None,
+            {1: 1},
+            {copy: "a copy of the reverted d2.csv"},
+        )
+
+    topic.ledger[1] = replace(topic.ledger[1], reload=True)
+    assert (topic.run(), topic.rows, topic.plan().loads) == (None, {1: 0}, [])

@@ -68,7 +68,7 @@ def test_mirror_keeps_offsets_and_resumes(lake: Lake, broker: Broker) -> None:
     verified = topic.verify()
     assert verified.ok, verified
     assert topic.clean(force=True).topic == "mirror" and topic.verify().ok
-    topic.restore("before")
+    topic.resume(accept=topic.restore("before").accept)
     assert take(topic, source).records == 6 and log(topic).items() <= truth.items()
     topic.merge()
     assert topic.verify().ok
@@ -136,7 +136,7 @@ def test_data_loss_is_reported(lake: Lake, broker: Broker) -> None:
 
     # After a restore to before the first run, the deleted messages are reported again.
     for target, kafka_source, first in ((topic, source, 0), (ledger, plain, 4)):
-        target.restore("nothing")
+        target.resume(accept=target.restore("nothing").accept)
         with pytest.raises(Refused, match=rf"offsets \[{first}, 8\) of partition 0 of kafka://.*were deleted"):
             take(target, kafka_source)
         assert take(target, dataclasses.replace(kafka_source, starting_offsets={0: 8})).records == 4
@@ -192,7 +192,7 @@ def test_restore_rewinds_mirror_and_ledger(lake: Lake, broker: Broker) -> None:
     for topic, kafka_source in both:
         assert take(topic, kafka_source).records == 2
         topic.merge()
-        topic.restore("before")
+        topic.resume(accept=topic.restore("before").accept)
         again = take(topic, kafka_source)
         assert (again.records, again.ends, sorted(log(topic))) == (2, {0: 5}, [(0, offset) for offset in range(5)])
         topic.merge()

@@ -59,7 +59,7 @@ def test_restore_keeps_start_offsets(lake: Lake, broker: Broker) -> None:
     topic.snapshot("nothing")
     topic.append([{"key": b"k", "value": b"v"}])
     take(topic, source)
-    topic.restore("nothing")
+    topic.resume(accept=topic.restore("nothing").accept)
     produce(broker, "kept", messages("ab"))
     truncate(broker, "kept", {0: 1})
     with pytest.raises(Refused, match=r"offsets \[0, 1\) of partition 0 of kafka://.*were deleted"):

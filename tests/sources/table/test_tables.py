@@ -45,7 +45,7 @@ def test_each_append_is_read_once(lake: Lake, spark: SparkSession, tmp_path: Pat
     assert sorted(keys(topic)) == ["a", "b", "c", "d", "e", "f"] and keys(topic)[3] == "d"
 
     # A restore rewinds the read position.
-    topic.restore("before")
+    topic.resume(accept=topic.restore("before").accept)
     again = append_from(topic, [source])[0]
     assert (names(again), again.position) == ([["version 2", "version 5"]], 5)
     assert sorted(keys(topic)) == ["a", "b", "c", "d", "e", "f"]

@@ -13,7 +13,14 @@ from lakelog.recovery.restore.removed_inputs import Removal
 
 
 class Rewindable(Protocol):
-    """What a restore needs of a `Source`, which belongs to a higher layer."""
+    """What a restore and an erasure need of a `Source`, which belongs to a higher layer."""
+
+    @property
+    def identity(self) -> str:
+        """The source's key in the ledger."""
+
+    def list_waiting(self, log: TopicLog) -> dict[str, int] | None:
+        """Return the positions of the input that waits, or None if only a load can tell."""
 
     @property
     def identities(self) -> tuple[str, ...]:

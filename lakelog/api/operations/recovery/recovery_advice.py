@@ -14,8 +14,10 @@ from lakelog.model.loads import SHORT_ID_LENGTH
 from lakelog.model.results import Restored
 from lakelog.model.text import choose_hint, format_count
 from lakelog.model.topic_log import TopicLog
+from lakelog.recovery.restore import hold
 from lakelog.recovery.restore.plan import UndoPoint
 from lakelog.recovery.restore.removed_inputs import Removal, find_lost_files
+from lakelog.recovery.revert.held_positions import HeldPosition
 from lakelog.recovery.revert.target import is_named
 
 
@@ -92,10 +94,10 @@ def add_commands(
     revert = spell_command("revert", result.topic, _name_uniquely(suspect, appends))
     instead = [] if undo is None else _spell_undo_and_revert(result.topic, undo, revert, is_paused=is_paused)
     keep_out = []
-    if suspect.is_source_file:
+    if suspect.is_source_file or (result.accept and _can_be_skipped(suspect, removals)):
         keep_out = [revert]
     elif suspect.is_expired or not suspect.is_lost:
-        # A position moves past a load only while that load is in the log.
+        # The source gets past this load only while the load is in the log.
         keep_out = instead
     loses_others = any(removal.is_lost and not _is_part_of(removal, suspect) for removal in removals)
     bring_back = instead if loses_others and keep_out != instead else []
@@ -115,6 +117,14 @@ def add_requeues(log: TopicLog, result: Restored) -> Restored:
         return result
     files = [file for file in find_lost_files(log) if (file.load, file.name) in wanted]
     return replace(result, bring_back=[file.requeue for file in files if file.requeue])
+
+
+def _can_be_skipped(suspect: Removal, removals: Sequence[Removal]) -> bool:
+    """Return whether a source can read past a held version or range of offsets, and has all input after it."""
+    entry = suspect.entry
+    if entry is None or not hold.can_hold(entry) or any(removal.is_expired for removal in removals):
+        return False
+    return not HeldPosition(entry, suspect.path or "").is_first_read
 
 
 def _is_database_read(removal: Removal) -> bool:
@@ -137,7 +147,8 @@ def _name_uniquely(removal: Removal, appends: Appends) -> str:
     is_separable = len(loads[batch].files) == 1 or all(row.file_ranges for row in appends.batches[batch])
     paths = [path for load in loads.values() for path in load.files if path not in load.reverted_files]
     if is_separable:
-        for name in filter(None, (removal.input.name, removal.path)):
+        only = loads[batch].files[0] if len(loads[batch].files) == 1 else None
+        for name in filter(None, (removal.input.name, removal.path or only)):
             if not name.startswith("-") and sum(is_named(path, name) for path in paths) == 1:
                 return name
     return batch[:SHORT_ID_LENGTH]

@@ -9,7 +9,7 @@ from typing import Any
 
 from lakelog.api.binding.context import TopicContext
 from lakelog.api.operations.consumers import read_active_offsets
-from lakelog.api.operations.recovery import recovery_advice
+from lakelog.api.operations.recovery import recovery_advice, skipping
 from lakelog.api.operations.recovery.expired_input import check_removals
 from lakelog.errors import Damaged, InvalidRequest, NotFound
 from lakelog.latest.views import find_reader_view
@@ -23,10 +23,11 @@ from lakelog.metadata.commit_metadata import FULL_HISTORY_LIMIT
 from lakelog.metadata.log_rows import open_log
 from lakelog.metadata.progress import open_silver, read_progress
 from lakelog.metadata.tail import LogEnd, read_log_end, scan_log_end
+from lakelog.model.input_settings import RESTORED_INPUT
 from lakelog.model.log_state import RESTORE
 from lakelog.model.results import Restored
 from lakelog.model.retry import Attempts
-from lakelog.recovery.restore import epochs, plan, removed_inputs, restore, target_checks
+from lakelog.recovery.restore import epochs, hold, plan, removed_inputs, restore, target_checks
 from lakelog.recovery.restore.reinstatement import Reinstatement, find_reinstatement
 from lakelog.snapshots import retention, take, time_checks
 from lakelog.snapshots.time_travel import Point
@@ -80,6 +81,11 @@ class _Planned:
     def previous(self) -> int | None:
         """The version of the latest table that it replaces."""
         return None if self.newest is None else int(self.newest["version"])
+
+    @property
+    def holds(self) -> bool:
+        """Whether the removed input is under suspicion. An undo or a repair removes it for another reason."""
+        return not self.is_undo and not self.damaged
 
     @property
     def cuts(self) -> dict[int, Truncation]:
@@ -185,6 +191,7 @@ def _carry_out(context: TopicContext, planned: _Planned, report: Restored) -> Re
         damaged=planned.damaged,
         now=context.clock(),
         reinstatement=planned.reinstatement,
+        holds=planned.holds and report.log != plan.KEEP,
     )
     if intent is None:
         return None
@@ -208,6 +215,7 @@ def _carry_out(context: TopicContext, planned: _Planned, report: Restored) -> Re
         report = replace(report, undo=undo)
     if appends is None:
         return report
+    skipping.follow_restore(context, appends, before.tails[0].state.mirror)
     return recovery_advice.add_requeues(log, _add_advice(context, planned, report, before, appends))
 
 
@@ -219,12 +227,15 @@ def _add_advice(context: TopicContext, planned: _Planned, report: Restored, end:
         earlier = Appends(context.log, planned.reinstatement.version)
         batches -= {row.batch for row in earlier.rows if row.end <= cuts[row.partition].end}
     entries = planned.plan_ledger(context, end, appends).list_forgotten(appends.entries)
+    entries += [entry for entry in hold.list_mirrored(appends, end, cuts) if entry.batch in batches]
     removals = removed_inputs.list_removals(appends, batches, entries)
     removals, unchecked = check_removals(context.log, removals, context.declared_sources.get(context.name, ()))
     report = recovery_advice.add_inputs(report, removals)
     report = recovery_advice.warn_of_switch(report, appends)
     if planned.is_undo:
         return report
+    if planned.holds and any(item.entry and hold.can_hold(item.entry) and not item.is_lost for item in removals):
+        report = replace(report, accept=[hold.bind(context.log, report.epoch).build_id(RESTORED_INPUT)])
     # An undo would also take away what this restore brings back.
     undo = (
         None

@@ -10,10 +10,11 @@ from collections.abc import Callable, Mapping, Sequence
 
 from lakelog.log.ledger import LedgerEntry
 from lakelog.sources.files.contents import Contents
+from lakelog.sources.files.copies import RevertedContents
 from lakelog.sources.files.deliveries import take_inventory
 from lakelog.sources.files.listing import File
 from lakelog.sources.files.name_order import ARRIVAL
-from lakelog.sources.files.plan import IN_SUBFOLDER, MTIME_TOLERANCE_MS, OUTDATED, REVERTED, Plan
+from lakelog.sources.files.plan import IN_SUBFOLDER, MTIME_TOLERANCE_MS, OUTDATED, REVERTED, REVERTED_COPY, Plan
 from lakelog.sources.files.planning.changes import ChangePlanner
 from lakelog.sources.files.planning.dumps import DumpPlanner
 from lakelog.sources.files.planning.policy import resolve_policy
@@ -50,6 +51,13 @@ def plan_loads(
     unchanged = set()
     # Only a source that has become recursive lists the files that it had skipped in subfolders.
     void_reasons = {*_list_void_reasons(entries), IN_SUBFOLDER}
+    history = [revision for entry in entries.values() for revision in (*entry.earlier, entry)]
+    reverted = RevertedContents(sorted(history, key=lambda entry: (entry.taken_ms, entry.revision)), contents)
+    plan.reverted_copies = {f"{REVERTED_COPY} {name}": name for name in reverted.deliveries}
+    for reason in {entry.skipped for entry in history}:
+        # A copy is judged again once the revert of its original is undone, or that file is to be reloaded.
+        if reason.startswith(REVERTED_COPY) and reason not in plan.reverted_copies:
+            void_reasons.add(reason)
     for file in (file for delivery in inventory.deliveries for file in delivery.files):
         entry = entries.get(file.name)
         if (
@@ -81,7 +89,7 @@ def plan_loads(
             read_withdrawn=read_withdrawn,
             now_ns=now_ns,
         )
-        planner.add_loads(inventory, find_copies=find_copies and not source.is_change_stream)
+        planner.add_loads(inventory, find_copies=find_copies and not source.is_change_stream, reverted=reverted)
         # Record versions protect newer rows from a late file of changes, but not from a dump, which deletes by absence.
         if source.stated_order == ARRIVAL and (source.sync or not has_versions):
             planner.warn_of_overtaken_files()

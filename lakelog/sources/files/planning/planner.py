@@ -17,7 +17,7 @@ from lakelog.sources.files.contents import Contents
 from lakelog.sources.files.deliveries import Delivery, Inventory
 from lakelog.sources.files.listing import File
 from lakelog.sources.files.name_order import ARRIVAL, MISTYPED_DAYS, MODIFIED, NameOrder, get_stem
-from lakelog.sources.files.plan import COPY, MTIME_TOLERANCE_MS, OUTDATED, Load, Plan
+from lakelog.sources.files.plan import COPY, MTIME_TOLERANCE_MS, OUTDATED, REVERTED_COPY, Load, Plan
 from lakelog.sources.files.planning.policy import Policy
 from lakelog.sources.files.settings import DirectorySettings
 
@@ -67,7 +67,7 @@ class Planner(ABC):
         # Why loading a delivery is probably wrong in any place, by its name.
         self.hazards: dict[str, Hazard] = {}
 
-    def add_loads(self, inventory: Inventory, *, find_copies: bool) -> None:
+    def add_loads(self, inventory: Inventory, *, find_copies: bool, reverted: copies.RevertedContents) -> None:
         """Add a load to the plan for each new delivery that is not outdated, incomplete or a copy."""
         if self.policy is Policy.STRICT and (
             ambiguity := self.order.find_ambiguity(delivery.name for delivery in self.new)
@@ -79,7 +79,12 @@ class Planner(ABC):
             for file in delivery.files:
                 if entry := self.entries.get(file.name):
                     self.plan.revisions[file.name] = entry.revision + 1
-            if not self._hold_back(delivery, inventory):
+            if self._hold_back(delivery, inventory):
+                continue
+            is_reloaded = any(file.name in self.entries and self.entries[file.name].reload for file in delivery.files)
+            if not is_reloaded and (original := reverted.find_original(delivery)):
+                self._mark_obsolete(delivery, f"{REVERTED_COPY} {original}")
+            else:
                 ready.append(delivery)
         if find_copies:
             ready = self._drop_copies(ready)
