@@ -18,7 +18,6 @@ from lakelog.model.config import (
     Value,
 )
 from lakelog.model.config import MAX_LAG as MAX_LAG
-from lakelog.model.input_settings import HAZARD_POLICY
 
 PUBLISH = "publish.table"
 UNKNOWN_COLUMNS = "unknown.columns"
@@ -27,9 +26,10 @@ MAX_MESSAGE_BYTES = "max.message.bytes"
 # For a topic whose latest table only lakelog reads. Other tools may not support deletion vectors.
 PRIVATE_LATEST: Mapping[str, Value] = {AUTO_VECTORS: True}
 
-INIT: Mapping[str, Value] = {PUBLISH: True, **PRIVATE_LATEST, HAZARD_POLICY: "fail", UNKNOWN_COLUMNS: "add"}
-# For a source whose records may lack columns.
-HAZARDS_WITH_GAPS = "fail_except_missing"
+# For a topic whose types were inferred from a sample, which may have lacked some columns.
+INFERRED_TYPES: Mapping[str, Value] = {UNKNOWN_COLUMNS: "add"}
+
+INIT: Mapping[str, Value] = {PUBLISH: True, **PRIVATE_LATEST, **INFERRED_TYPES}
 
 ADOPT: Mapping[str, Value] = {**PRIVATE_LATEST, PUBLISHED_LAYOUT: "keep"}
 # With a source, an adoption starts from the settings of init. The adopted table keeps its columns.
@@ -50,31 +50,19 @@ BY_COMMAND: Mapping[str, Mapping[str, Value]] = {
 }
 EXCEPTIONS = {
     AUTO_VECTORS: "Not set if the topic has no published table, except by `init` in a catalog.",
-    HAZARD_POLICY: f"`{HAZARDS_WITH_GAPS}` if records may lack columns, as Kafka messages do. Not set for change events"
-    " without an ordering column, or by `adopt` without a source.",
     UNKNOWN_COLUMNS: "Not set by `adopt` without a source.",
     MAX_MESSAGE_BYTES: "Only over JDBC.",
 }
 
 
-def choose_for_init(
-    given: Mapping[str, Any], *, is_latest_private: bool, has_gaps: bool, has_log_order: bool
-) -> dict[str, Any]:
+def choose_for_init(given: Mapping[str, Any], *, is_latest_private: bool) -> dict[str, Any]:
     """Return the `INIT` settings of a new topic, apart from those in the ``given`` settings and defaults.
 
-    Args:
-        is_latest_private: Readers have a published table or a view, and so do not read the latest table.
-        has_gaps: Records may lack columns.
-        has_log_order: The records are change events in the order of their log, for which hazards only warn. Under an
-            ordering column, a redelivery after a tombstone would publish the deleted row again.
+    ``is_latest_private`` means that readers have a published table or a view, and so do not read the latest table.
     """
     settings = dict(INIT)
     if not is_latest_private:
         del settings[AUTO_VECTORS]
-    if has_log_order:
-        del settings[HAZARD_POLICY]
-    elif has_gaps:
-        settings[HAZARD_POLICY] = HAZARDS_WITH_GAPS
     return {name: value for name, value in settings.items() if name not in given}
 
 

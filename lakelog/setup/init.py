@@ -18,7 +18,7 @@ from lakelog.model import soft_deletes
 from lakelog.model.config import AUTO_VECTORS, INFERRED, did_you_mean
 from lakelog.model.delete_signs import find_markers, list_delete_words
 from lakelog.model.hints import command_hint, name_invocation, name_option, spell_option, spell_options
-from lakelog.model.input_settings import ALL_COLUMNS, ALLOWED_HAZARDS, EXCEPT, HAZARD_POLICY, IGNORED_DELETE, PADDED_KEY
+from lakelog.model.input_settings import ALL_COLUMNS, ALLOWED_HAZARDS, EXCEPT, IGNORED_DELETE, PADDED_KEY
 from lakelog.model.mapping import MAPPING_OPTIONS, RowMapping, find_references
 from lakelog.model.records import FLAT_FIELDS, UNUSED_FIELD, Types, format_ddl
 from lakelog.model.text import get_hinted_topic
@@ -61,7 +61,6 @@ WIDE_KEY_TYPES = r"BIGINT|STRING|DECIMAL\(\d+,\d+\)"
 SETTING_COMMENTS = {
     SETTING: "publish.table keeps an ordinary Delta table with the live rows.",
     AUTO_VECTORS: "deletion.vectors.auto keeps merges into the latest table cheap as the topic grows.",
-    HAZARD_POLICY: "input.hazards stops a load whose rows are likely wrong.",
     INFERRED: 'The types of inferred.columns widen to fit later input. "*,-amount" means all columns except amount.',
 }
 COMMENTS = {
@@ -207,12 +206,7 @@ def build_section(
         InvalidRequest: A condition is invalid, or a choice does not fit the source.
     """
     order = list(chosen.order)
-    settings = choose_for_init(
-        defaults,
-        is_latest_private=in_catalog or is_enabled(defaults.get(SETTING, True)),
-        has_gaps=isinstance(sample, DerivedTopic) or sample.has_gaps,
-        has_log_order=isinstance(sample, DerivedTopic) and not order,
-    )
+    settings = choose_for_init(defaults, is_latest_private=in_catalog or is_enabled(defaults.get(SETTING, True)))
     if isinstance(sample, DerivedTopic):
         types = {"key": sample.key, "value": sample.value}
         warnings = list(sample.warnings)

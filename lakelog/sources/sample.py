@@ -39,7 +39,6 @@ class Sample:
         declared: The columns whose types the user gave.
         stated: The columns whose types come from the source's own schema. No guess changes or questions these types.
         comments: The comments in that schema, by the dotted name of the column or field.
-        has_gaps: A whole input may lack a column, as JSON does if it omits nulls.
         delimiters: The delimiters of the CSV files.
         infer_schema: Infers the schema under other date and number formats. None if the source takes no formats.
         open_formats: For each column whose format is not settled, the options to choose from.
@@ -56,7 +55,6 @@ class Sample:
     declared: tuple[str, ...] = ()
     stated: tuple[str, ...] = ()
     comments: Mapping[str, str] = field(default_factory=dict)
-    has_gaps: bool = False
     delimiters: Collection[str] = ()
     infer_schema: Callable[[ValueFormats], StructType] | None = None
     open_formats: Mapping[str, str] = field(default_factory=dict)

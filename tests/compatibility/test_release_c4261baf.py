@@ -8,7 +8,7 @@ from pathlib import Path
 import pytest
 from deltalake import DeltaTable
 
-from lakelog import Lake, Refused
+from lakelog import InvalidConfig, Lake
 from lakelog.erasure.progress import UNCHECKED
 from tests.compatibility.upgrading import open_upgraded
 from tests.compatibility.write_release_5fa898eb import NOW, write_changes
@@ -79,7 +79,7 @@ def test_adopted_table_is_still_published_to(lake, folder):
     table_id = DeltaTable(folder / "customers").metadata().id
     write_changes(folder, "2.csv", "1,late,1,U", "2,,3,D", "3,trial,3,I")
     # The topic has the absolute path at which the archive was written.
-    with pytest.raises(Refused, match="copied or moved"):
+    with pytest.raises(InvalidConfig, match=r"differs from .*publish\.table"):
         run_topic(lake, folder, "customers")
     lake.apply(folder / "lakelog.toml")
 

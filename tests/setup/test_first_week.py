@@ -233,7 +233,6 @@ def test_every_format_is_proposed_without_java(cli, without_java):
     assert section["settings"] == {
         "publish.table": True,
         "deletion.vectors.auto": True,
-        "input.hazards": "fail",
         "unknown.columns": "add",
         "inferred.columns": "*,later",
     }
@@ -245,7 +244,7 @@ def test_every_format_is_proposed_without_java(cli, without_java):
     pyarrow.parquet.write_table(pyarrow.table({"id": [3], "n": pyarrow.array([1], "int32")}), "in/2.parquet")
     section = propose(cli)
     assert section["value"] == "at DATE, geo STRUCT<xy: ARRAY<DECIMAL(18,2)>>, any VARIANT, n INT"
-    assert section["settings"]["input.hazards"] == "fail_except_missing"
+    assert "input.hazards" not in section["settings"]
 
     Path("in/3.csv").write_text("id,n\n1,2\n1,2\n1,2\n1,2,3\n")
     assert "3.csv, line 5: does not have as many fields" in cli("init t ./in --dry-run").err

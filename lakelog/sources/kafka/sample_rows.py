@@ -219,7 +219,6 @@ class _Examination:
             key_columns=() if self._decode.get(KEY_IDENTIFIES_ROW) == "false" else tuple(map(clean_name, key_columns)),
             stated=tuple(name for name, shape in stated.shape.items() if shape != VOID),
             comments={".".join(path): comment for path, comment in stated.comments.items()},
-            has_gaps=True,
             written_names=tuple(spellings.values()),
             decode=self._decode,
             precise=precise,

@@ -155,7 +155,6 @@ def sample_directory(
             rows,
             inputs={file.name: partial(open_group, group)},
             warnings=notes,
-            has_gaps=first.form == "ndjson",
             file_lengths=[len(found.rows) for found in group.values()],
         )
 
@@ -218,12 +217,9 @@ def _combine_samples(earlier: FileSample, later: FileSample) -> FileSample:
         types[name] = _combine_types(types.get(name, column.dataType), column.dataType)
     rows = [{renames.get(name, name): value for name, value in row.items()} for row in later.rows]
     warnings = tuple(dict.fromkeys((*earlier.warnings, *later.warnings)))
-    has_gaps = earlier.has_gaps or later.has_gaps or set(renames.values()) != set(earlier.schema.names)
     inputs = {**earlier.inputs, **later.inputs}
     lengths = [*earlier.file_lengths, *later.file_lengths]
-    return FileSample(
-        build_struct(types), [*earlier.rows, *rows], inputs, warnings, has_gaps=has_gaps, file_lengths=lengths
-    )
+    return FileSample(build_struct(types), [*earlier.rows, *rows], inputs, warnings, file_lengths=lengths)
 
 
 def _combine_types(first: DataType, second: DataType) -> DataType:
