@@ -72,7 +72,6 @@ def test_one_table_needs_no_pattern(init, files):
     [
         ({"count": 2, "data": [{"id": 1, "qty": 1}]}, "", "data"),
         ({"request_id": "a", "data": [{"id": 1}], "links": [{"to": "a"}, {"to": "b"}]}, "", "data"),
-        ({"result": {"few": [{"id": 1}], "all": [{"id": 1}, {"id": 2}]}}, "", "result.all"),
         ({"order_id": 1, "lines": [{"sku": "a"}]}, "", None),
         ({"order_id": 1, "lines": [{"sku": "a"}]}, "--key-columns sku", "lines"),
         ({"name": "a", "data": [{"name": "b"}]}, "--key-columns name", None),
@@ -81,6 +80,12 @@ def test_one_table_needs_no_pattern(init, files):
 )
 def test_the_array_of_records_is_proposed(init, document, options, path):
     assert init({"1.json": json.dumps(document)}, options)["sources"][0].get("record_path") == path
+
+
+def test_one_of_several_arrays_is_not_guessed(init, cli):
+    files = {"1.json": json.dumps({"result": {"few": [{"id": 1}], "all": [{"id": 1}, {"id": 2}]}})}
+    assert init(files, "--record-path result.all")["sources"][0]["record_path"] == "result.all"
+    assert "Add --record-path result.all to the command." in cli("init orders ./in --yes").err
 
 
 def test_one_malformed_file_does_not_prevent_the_setup(init, cli):

@@ -51,7 +51,7 @@ def _protect_escapes(line: str) -> str:
     """Put an escaped backslash before each escape, because the csv module drops the backslash of an escape."""
     protected = ESCAPE.sub(r"\\\\\g<0>", line)
     # After an escaped line break, the csv module needs a line break to end the record.
-    return protected if line.endswith(("\n", "\r")) else protected + "\n"
+    return protected if line.endswith("\n") else protected + "\n"
 
 
 def unescape(field: str) -> str:
