@@ -82,6 +82,13 @@ def test_is_readable_and_lists_its_rules_without_spark(folder, cli):
     assert list_commits() == before
 
 
+def test_a_difference_from_the_file_is_listed(folder):
+    config = folder / "lakelog.toml"
+    config.write_text(config.read_text().replace('"soft.delete.column" = "gone"', '"soft.delete.column" = "left"'))
+    rules = Lake(str(folder / "lake")).upgrade(dry_run=True).rules["members"]
+    assert re.match('apply: a run now stops, .* soft.delete.column is "gone" in the lake', rules[-1])
+
+
 def test_every_write_names_the_upgrade(lake, folder):
     orders = lake.topic("orders")
     members = lake.topic("members")
