@@ -9,12 +9,15 @@ from __future__ import annotations
 from dataclasses import replace
 from typing import TYPE_CHECKING, Any
 
+from lakelog.ingest.staging.examples import find_affected
 from lakelog.latest.fresh import build_records_sql
 from lakelog.latest.lookup import collect_keys
 from lakelog.model import derived
 from lakelog.model.column_settings import select_columns
 from lakelog.model.config import CHANGE_ONLY_COLUMNS, INSERT_ONLY_COLUMNS
 from lakelog.model.equality import build_comparable_sql
+from lakelog.model.hazards import Hazard, apply_policy, is_reported
+from lakelog.model.input_settings import LATE_PARTIAL_UPDATE
 from lakelog.model.names import quote_identifier, quote_literal
 from lakelog.model.spark_functions import F
 from lakelog.storage import frames
@@ -26,7 +29,6 @@ if TYPE_CHECKING:
     from lakelog.ingest.request import Request
     from lakelog.model.topic_log import TopicLog
 
-# It names no key, because run reports keep their warnings after a key is erased.
 WARNING = (
     "Partial updates arrived after a newer record of their key, so their values for {} are lost, although no newer"
     " record has set those columns. To apply the values, send them again without a version."
@@ -35,13 +37,15 @@ KEY = ["partition", "key"]
 
 
 def flag_lost_values(log: TopicLog, request: Request, records: DataFrame) -> Request:
-    """Add a warning if a late update has a value that the current row lacks, and that no newer record has replaced.
+    """Stop if a late update has a value that the current row lacks, and that no newer record has replaced.
 
     Args:
         records: The batch, and the current rows of its keys. The current rows have no ``row_order``.
 
     Cost: one pass over ``records``. Only if an update is late, also a scan of its key's range in the log.
     """
+    if not is_reported(log.config, LATE_PARTIAL_UPDATE):
+        return request
     late = frames.checkpoint_lazily(_select_late_values(log, records))
     keys = collect_keys(log, late)
     if not keys.count:
@@ -59,7 +63,11 @@ def flag_lost_values(log: TopicLog, request: Request, records: DataFrame) -> Req
     count, names = lost.agg(F.count_distinct("row_order"), F.collect_set("name")).collect()[0]
     if not count:
         return request
-    return replace(request, warnings={**request.warnings, WARNING.format(", ".join(sorted(names))): count})
+    text = WARNING.format(", ".join(sorted(names)))
+    examples = find_affected(lost.select("late.key")).examples
+    hazard = Hazard(text, kind=LATE_PARTIAL_UPDATE, columns=sorted(names), examples=examples)
+    apply_policy(log, {hazard: count})
+    return replace(request, warnings={**request.warnings, text: count})
 
 
 def _select_late_values(log: TopicLog, records: DataFrame) -> DataFrame:

@@ -20,6 +20,7 @@ from lakelog.model.input_settings import (
     ALLOWABLE_HAZARDS,
     ALLOWED_HAZARDS,
     HAZARD_POLICY,
+    HAZARD_TAG,
 )
 
 # A message shows this many example rows of a hazard.
@@ -125,6 +126,16 @@ def format_example(row: Mapping[str, Any]) -> str:
         fields = item if isinstance(item, Mapping) else {name: item}
         cells += [f"{field}={str(cell)[:MAX_CELL_LENGTH]}" for field, cell in fields.items() if cell is not None]
     return ", ".join(cells)
+
+
+def select_tagged(warnings: Mapping[str, int]) -> dict[Hazard, int]:
+    """Return the hazards among the warnings of executors, which mark them with `input_settings.tag_hazard`."""
+    hazards = {}
+    for text, count in warnings.items():
+        if text.startswith(HAZARD_TAG):
+            _, kind, sentence = text.split(HAZARD_TAG, 2)
+            hazards[Hazard(sentence, kind=kind)] = count
+    return hazards
 
 
 def locate_hazard(hazard: Hazard, file: str) -> Hazard:

@@ -20,6 +20,12 @@ PADDED_KEY = "padded_key"
 ZERO_PADDED = "leading_zeros"
 #: A CSV row has the key ``Total`` or the like, and nothing but numbers, so sums count twice.
 TOTAL_ROW = "total_row"
+#: A value could be read in two ways, such as ``9357`` as a number or as base64, so a wrong one may be stored. The
+#: message names the option that decides.
+AMBIGUOUS_VALUE = "ambiguous_value"
+#: A change event has a number with more digits than its ``DOUBLE`` column holds, so it is rounded.
+ROUNDED_NUMBER = "rounded_number"
+VALUE_HAZARDS = (AMBIGUOUS_VALUE, ROUNDED_NUMBER)
 ROW_HAZARDS = (EMPTY_ORDER, FUTURE_ORDER, PADDED_KEY, ZERO_PADDED, TOTAL_ROW)
 
 # Hazards of an input's columns.
@@ -126,6 +132,11 @@ REMOVED_WINNER = "removed_winner"
 #: Rows have left a Delta source that has no ``removed_rows``, and nothing shows whether they were deleted or only
 #: trimmed. Their keys are deleted. This stops under any policy.
 REMOVED_KEYS = "removed_keys"
+#: A ``RESTORE`` of a Delta source takes back versions that the topic has loaded, so their rows stay. The message has
+#: the ``revert`` command.
+RESTORED_SOURCE = "restored_source"
+#: A partial update, or a corrected file, arrives after a newer partial update of its key, so its values are lost.
+LATE_PARTIAL_UPDATE = "late_partial_update"
 #: An old record follows a delete without a version, so the key returns.
 REVIVED_KEY = "revived_key"
 #: A record has the version of a row that a sync deleted, so the key returns.
@@ -157,6 +168,8 @@ KEY_HAZARDS = (
     REPEATED_INSERT,
     LOWERED_ORDER,
     REMOVED_WINNER,
+    RESTORED_SOURCE,
+    LATE_PARTIAL_UPDATE,
     REMOVED_KEYS,
     REVIVED_KEY,
     TIED_DELETE,
@@ -169,11 +182,19 @@ KEY_HAZARDS = (
     INHERITED_VALUES,
 )
 
-ALLOWABLE_HAZARDS = (*ROW_HAZARDS, *COLUMN_HAZARDS, *FILE_HAZARDS, *KEY_HAZARDS)
+ALLOWABLE_HAZARDS = (*ROW_HAZARDS, *VALUE_HAZARDS, *COLUMN_HAZARDS, *FILE_HAZARDS, *KEY_HAZARDS)
+
+# Starts the warning of a record that is a hazard, and ends its kind. See `tag_hazard`.
+HAZARD_TAG = "\x1f"
 
 # In inferred.columns: every column, also one that is added later, and the prefix of an exception.
 ALL_COLUMNS = "*"
 EXCEPT = "-"
+
+
+def tag_hazard(kind: str, sentence: str) -> str:
+    """Mark the warning of a record as a hazard. Executors pass on only text, which `hazards.select_tagged` reads."""
+    return f"{HAZARD_TAG}{kind}{HAZARD_TAG}{sentence}"
 
 
 def parse_aliases(text: str) -> dict[str, str]:

@@ -180,3 +180,19 @@ def test_input_that_is_set_aside_or_quarantined_alerts_once(project, cli, monkey
     assert (first.code, second.code) == (0, 0), first
     assert (first.err.count("orders needs attention: "), second.err) == (2, "")
     assert receiver.list_events() == [("orders", "attention")] * 2
+
+
+def test_files_in_another_order_stop_only_if_they_share_a_key(lake, write_file):
+    topic = lake.create_topic("t", key="id INT", value="v STRING")
+    first = write_file("1.csv", "id,v", "1,a", "2,a")
+    assert topic.append([write_file("2.csv", "id,v", "3,b"), first]).warnings == {}
+    with pytest.raises(InvalidRequest, match="Files load in path order.* For example: id=2"):
+        topic.append([write_file("3.csv", "id,v", "2,c"), first])
+
+
+def test_a_late_partial_update_stops_if_its_value_is_lost(lake, write_file):
+    topic = lake.create_topic("t", key="id INT", value="a INT, b INT, rev INT", order_by="rev")
+    topic.append([{"id": 1, "a": 1, "b": 1, "rev": 1}, {"id": 1, "a": 5, "rev": 5}], partial=True)
+    assert topic.append(write_file("1.csv", "id,a,rev", "1,3,3"), partial=True).warnings == {}
+    with pytest.raises(InvalidRequest, match="values for b are lost.* For example: id=1"):
+        topic.append(write_file("2.csv", "id,b,rev", "1,3,3"), partial=True)

@@ -201,7 +201,7 @@ def test_warning_about_a_late_key_after_an_adoption(expect, spark, tmp_path):
 
 @pytest.mark.long
 def test_warning_about_a_correction_under_a_partial_update(expect, spark):
-    expect(f"{CREATE} --order-by rev")
+    expect(f"{CREATE} --order-by rev --set input.hazards=warn")
     topic = Lake(spark, "./lake").topic("t")
     topic.append(write("1.csv", "id,item,rev", "1,blot,1"))
     topic.append([{"id": 1, "rev": 2}], partial=True)

@@ -1,4 +1,4 @@
-"""Warn where the JSON that Spark writes means something else to lakelog. Its files are known by their names."""
+"""Stop where the JSON that Spark writes means something else to lakelog. Its files are known by their names."""
 
 from __future__ import annotations
 
@@ -6,6 +6,7 @@ from typing import TYPE_CHECKING
 
 from lakelog.ingest.columns import is_struct
 from lakelog.ingest.inputs.tabular import flatten_type
+from lakelog.model.input_settings import AMBIGUOUS_VALUE, ONLY_KEYS, tag_hazard
 from lakelog.model.records import Types
 from lakelog.model.spark_functions import F
 
@@ -27,14 +28,15 @@ ENCODED = (
 def add_warnings(rows: DataFrame, types: Types) -> DataFrame:
     """Add a warning column to parsed lines, if the topic's types allow such a misreading. Runs no Spark job."""
     warnings = []
+    only_key = tag_hazard(ONLY_KEYS, ONLY_KEY)
     if is_struct(types.value) and not is_struct(types.key):
-        warnings.append(F.when(F.expr("value IS NULL AND NOT tombstone AND size(absent) > 0"), ONLY_KEY))
+        warnings.append(F.when(F.expr("value IS NULL AND NOT tombstone AND size(absent) > 0"), only_key))
     for side, data_type in (("key", types.key), ("value", types.value)):
         for name, column_type in flatten_type(side, data_type).items():
             if column_type.typeName() == "binary":
                 data = F.col(side)[name] if is_struct(data_type) else F.col(side)
                 is_base64 = (F.length(data) % 4 == 0) & data.cast("string").rlike(BASE64)
-                warnings.append(F.when(is_base64, ENCODED.format(name)))
+                warnings.append(F.when(is_base64, tag_hazard(AMBIGUOUS_VALUE, ENCODED.format(name))))
     if not warnings:
         return rows
     return rows.withColumn("warning_spark_json", F.when(F.col("src").rlike(PART_NAME), F.coalesce(*warnings)))

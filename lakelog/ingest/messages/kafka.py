@@ -117,9 +117,8 @@ class KafkaRecords(RecordSource):
             request = replace(request, warnings={**request.warnings, **dict.fromkeys(warnings, 0)})
         if self.files:
             files = self.files
-            request = replace(
-                request, lines=files.lines, hazards=files.hazards, require_unchanged=files.require_unchanged
-            )
+            hazards = (*request.hazards, *files.hazards)
+            request = replace(request, lines=files.lines, hazards=hazards, require_unchanged=files.require_unchanged)
         elif not (self.single_partition or self.partitioned) and self.mirrored is None:
             request = replace(request, combines_partitions="partition" in self._list_columns())
         return replace(request, offsets=not self.files, mirrored=self.mirrored, omits_nulls=True, partial=self.partial)

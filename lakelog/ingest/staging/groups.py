@@ -2,7 +2,8 @@
 
 from __future__ import annotations
 
-from collections.abc import Mapping
+from collections import Counter
+from collections.abc import Mapping, Sequence
 from typing import TYPE_CHECKING
 
 from lakelog.ingest.files.file_order import build_repeated_file_error
@@ -12,6 +13,8 @@ from lakelog.ingest.staging.hazards import list_masks
 from lakelog.ingest.staging.numbering import Group
 from lakelog.ingest.staging.row_hazards import list_suspects
 from lakelog.model.expected_offsets import UNCONDITIONAL
+from lakelog.model.hazards import Hazard, select_tagged
+from lakelog.model.input_settings import HAZARD_TAG
 from lakelog.model.problems import WHOLE_TABLE_PREFIX
 from lakelog.model.records import build_constant
 from lakelog.model.row_rules import RowRules
@@ -67,9 +70,19 @@ def count_warnings(rows: DataFrame, groups: list[Row]) -> dict[str, int]:
             sentence = group[name]
             if sentence and name == FILE_NOTES:
                 warnings |= dict.fromkeys(sentence.split("\n"), 0)
-            elif sentence:
+            elif sentence and not sentence.startswith(HAZARD_TAG):
                 warnings[sentence] = warnings.get(sentence, 0) + group["all"]
     return warnings
+
+
+def count_tagged_hazards(rows: DataFrame, groups: Sequence[Row]) -> dict[Hazard, int]:
+    """Return the per-record warnings that are hazards, each with the number of records that it affects."""
+    counts = Counter[str]()
+    for name in list_warning_columns(rows):
+        for group in groups:
+            if name != FILE_NOTES and group[name]:
+                counts[group[name]] += group["all"]
+    return select_tagged(counts)
 
 
 def is_file_problem() -> Column:

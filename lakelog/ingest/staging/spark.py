@@ -16,6 +16,7 @@ from lakelog.ingest.staging.groups import (
     BARRIER,
     collect_groups,
     compute_positions,
+    count_tagged_hazards,
     count_warnings,
     is_file_problem,
     require_each_file_once,
@@ -25,7 +26,7 @@ from lakelog.ingest.staging.invalid_records import list_problems, summarize_prob
 from lakelog.ingest.staging.numbering import SLICE, Group, Slices, add_group_columns
 from lakelog.ingest.staging.row_hazards import build_suspects, confirm_suspects
 from lakelog.ingest.staging.screening import Screening
-from lakelog.ingest.staging.unordered_rows import check_order
+from lakelog.ingest.staging.unordered_rows import check_order, confirm_file_order
 from lakelog.model import limits
 from lakelog.model.config import LONG_MAX, TopicConfig
 from lakelog.model.expected_offsets import UNCONDITIONAL
@@ -267,7 +268,8 @@ def _check_rows(
     """Stop at the hazards of the rows that ``rules`` accept, and return the notices."""
     accepted = rows.filter(F.col("problem").isNull() if rules is None else screening.is_accepted(rules))
     of_rows = confirm_suspects(log, request, accepted, groups, positions)
-    of_rows |= check_order(log, request, accepted, groups)
+    of_rows |= check_order(log, request, accepted, groups) | count_tagged_hazards(rows, groups)
+    request = confirm_file_order(log, request, accepted)
     return check_hazards(log, request, accepted, groups, of_rows)
 
 

@@ -1,9 +1,10 @@
-"""Find the keys whose winner is arbitrary: a table version has different rows for them, which nothing orders."""
+"""Find the keys whose winner is arbitrary, because nothing orders their rows in a table version or in several files."""
 
 from __future__ import annotations
 
 from collections import Counter
 from collections.abc import Sequence
+from dataclasses import replace
 from typing import TYPE_CHECKING
 
 from lakelog.ingest.files.file_order import format_file_path
@@ -12,7 +13,7 @@ from lakelog.ingest.staging.examples import find_affected
 from lakelog.model.equality import build_comparable_sql
 from lakelog.model.hazards import Affected, Hazard, allow_hint, is_reported
 from lakelog.model.hints import spell_option
-from lakelog.model.input_settings import UNORDERED_ROWS
+from lakelog.model.input_settings import REORDERED_FILES, UNORDERED_ROWS
 from lakelog.model.spark_functions import F
 from lakelog.model.text import format_count
 from lakelog.storage import frames
@@ -58,6 +59,28 @@ def check_order(log: TopicLog, request: Request, accepted: DataFrame, groups: Se
             return {}
         affected = find_affected(winning.select("key"))
     return {_describe(log, format_file_path(source), affected): size}
+
+
+def confirm_file_order(log: TopicLog, request: Request, accepted: DataFrame) -> Request:
+    """Drop the request's hazard `REORDERED_FILES`, unless the order of the files decides a key's row.
+
+    Cost: one Spark job, only if the files were named in another order than that of their paths.
+    """
+    others = tuple(hazard for hazard in request.hazards if hazard.kind != REORDERED_FILES)
+    if len(others) == len(request.hazards) or not is_reported(log.config, REORDERED_FILES):
+        return request
+    rows = accepted.filter("key IS NOT NULL").select("key", "src", log.rule.version().alias("version"))
+    # A delete without a version ranks by its place against every version.
+    by_key = "bool_or(version IS NULL) OVER (PARTITION BY key)"
+    ranked = rows.selectExpr("key", "src", f"if({by_key}, NULL, version) AS version")
+    ties = ranked.groupBy("key", "version").agg(F.expr("min(src) < max(src) AS is_shared")).filter("is_shared")
+    shared = find_affected(ties.select("key"))
+    if not shared.count:
+        return replace(request, hazards=others)
+    for hazard in request.hazards:
+        if hazard.kind == REORDERED_FILES:
+            hazard.examples = shared.examples
+    return request
 
 
 def _select_winning(log: TopicLog, request: Request, ties: DataFrame) -> DataFrame:

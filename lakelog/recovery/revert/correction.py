@@ -32,7 +32,7 @@ from lakelog.model import derived
 from lakelog.model.derived import records_times
 from lakelog.model.equality import build_comparable_sql
 from lakelog.model.hazards import Hazard
-from lakelog.model.input_settings import LATE_FILE
+from lakelog.model.input_settings import LATE_FILE, LATE_PARTIAL_UPDATE
 from lakelog.model.loads import OffsetRange
 from lakelog.model.ordering import is_higher_version
 from lakelog.model.spark_functions import F
@@ -264,7 +264,9 @@ def take_place(
         warnings = {f"{correction.paths[0]} {PLACED_EARLIER}": sum(warnings.values())}
     if warnings and correction.is_from_source and records_times(log.config):
         warnings[describe_skipped_changes(correction.paths[0])] = 0
-    hazards = _describe_uncertain(counts[UNCERTAIN]) if UNCERTAIN in counts else ()
+    hazards = list(_describe_uncertain(counts[UNCERTAIN])) if UNCERTAIN in counts else []
+    if warnings.pop(WARNINGS[BLENDED], 0):
+        hazards.append(Hazard(WARNINGS[BLENDED], kind=LATE_PARTIAL_UPDATE))
     kept = rows.join(fates, "row_order", "left").filter(~F.col("fate").isin(SUPERSEDED, BLENDED).eqNullSafe(True))
     if NARROWED in counts:
         kept = kept.withColumn("headers", _narrow_headers(log))

@@ -8,7 +8,8 @@ from typing import TYPE_CHECKING
 
 from lakelog.errors import LakelogError
 from lakelog.model.acceptance import bind_input
-from lakelog.model.hazards import apply_policy
+from lakelog.model.hazards import Hazard, apply_policy
+from lakelog.model.input_settings import RESTORED_SOURCE
 from lakelog.model.mapping import RowMapping
 from lakelog.model.results import Appended, Taken, TakenBatch
 from lakelog.sources.append import try_append, try_record
@@ -102,28 +103,43 @@ class _Loader:
     def _load_together(self, versions: Sequence[int]) -> bool:
         def load(is_repeat: bool) -> tuple[Plan, Appended | None]:
             with self._reader.open(versions, warned=self._warned, restore=self._restores.get(versions[0])) as records:
-                return records.plan, self._commit(records)
+                return records.plan, self._commit(records, self._explain_restores(versions[0], records.plan))
 
         # The planner keeps the removed keys in checkpoints, which the append cannot compute again.
         plan, result = repeat_if_lost(self._topic.name, load)
         if result is None:
             return False
         last = plan.versions[-1]
-        warnings = list(plan.warnings)
-        for restore in self._restores.values():
-            if versions[0] <= restore.version <= last and self._may_leave_changes(restore):
-                warnings += explain_restore(self._topic, self._source, restore)
+        warnings = [*plan.warnings, *self._explain_restores(versions[0], plan)]
         result = replace(result, warnings={**result.warnings, **dict.fromkeys(warnings, 0)})
         self._done.append(build_batch([f"version {version}" for version in plan.versions], result))
         self._on_progress(self._position.versions.index(last) + 1, len(self._position.versions))
         return True
 
-    def _commit(self, records: Records) -> Appended | None:
+    def _explain_restores(self, first: int, plan: Plan) -> list[str]:
+        """Describe the loads that stay in effect, although a RESTORE among a plan's versions takes them back."""
+        sentences = []
+        for restore in self._restores.values():
+            if first <= restore.version <= plan.versions[-1] and self._may_leave_changes(restore):
+                sentences += explain_restore(self._topic, self._source, restore)
+        return sentences
+
+    def _describe_restores(self, sentences: Sequence[str], plan: Plan) -> list[Hazard]:
+        if not sentences or not plan.has_tombstones:
+            return [Hazard(text, kind=RESTORED_SOURCE) for text in sentences]
+        # The tombstones of the RESTORE would outrank corrected rows, so the revert has to follow, and include them.
+        problem = f"{self._source} was restored, but the topic would keep the changes of the versions taken back."
+        fix = "Accept this load, and then run the revert command that it prints."
+        return [Hazard(problem, kind=RESTORED_SOURCE, fix=fix)]
+
+    def _commit(self, records: Records, restores: Sequence[str]) -> Appended | None:
         source = self._source
         plan = records.plan
         warned = self._warned | {plan.warns_of} if plan.warns_of else self._warned
         token = build_token(source, self._position, self.consumed, plan.versions, warned=warned)
         with bind_input(lambda: token.binding):
+            # If it passes, the advice is repeated afterwards, and may then also name the RESTORE itself.
+            apply_policy(self._topic, dict.fromkeys(self._describe_restores(restores, plan), 0))
             notices = apply_policy(self._topic, dict.fromkeys(plan.hazards, 0))
         if records.rows is None:
             result = try_record(self._topic, replace(token, parts=()), self._position.epoch)

@@ -29,9 +29,11 @@ def test_trimming_stops_an_undeclared_source_and_a_restore_names_its_revert(lake
     bronze.source["removed_rows"] = "ignore"
     bronze.insert("(4, -1, 9, 'I', 12)")
     bronze.sql("RESTORE TABLE {} TO VERSION AS OF 1")
-    (warning,) = list_warnings(bronze.run())
+    with pytest.raises(InvalidRequest, match="was restored to version") as stopped:
+        bronze.run()
     assert bronze.read_published() == {1: 10, 2: -1, 3: -1}, "version 4 was taken back before it was read"
-    bronze.follow(warning)
+    bronze.follow(stopped.value.problem)
+    assert not list_warnings(bronze.run())
     assert bronze.read_published() == {1: 10, 2: 20}
 
 
@@ -62,6 +64,9 @@ def test_corrected_events_load_after_a_restore_to_a_time(lake, tmp_path, removed
     bronze.run()
     bronze.sql(f"RESTORE TABLE {{}} TO TIMESTAMP AS OF '{time}'")
     bronze.insert("(3, 30, 1, 'I', 12)")
+    with pytest.raises(InvalidRequest, match="was restored") as stopped:
+        bronze.run()
+    lake.topic("orders").resume(accept=stopped.value.details["accept"])
     (warning,) = list_warnings(bronze.run())
     bronze.follow(warning)
     assert bronze.run() == []
