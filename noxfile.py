@@ -64,7 +64,7 @@ def versions(session: nox.Session, spark: str, delta: str) -> None:
 def comet(session: nox.Session) -> None:
     """Run the self-test and a large topic under DataFusion Comet, and print the cost beside Spark's. Needs Maven."""
     use_older_java(session)
-    session.install("--no-compile", *SPARK_4_1, "psutil", "pytest", "-e", ".[local]")
+    session.install("--no-compile", *SPARK_4_1, "psutil", "pytest", "-e", ".[cluster,native]")
     folder = Path(session.create_tmp()).resolve()
     session.run("mvn", "-q", "dependency:copy", f"-Dartifact={COMET}", f"-DoutputDirectory={folder}", external=True)
     jar = str(folder / "{1}-{2}.jar".format(*COMET.split(":")))

@@ -10,7 +10,7 @@ from lakelog.errors import NotReady
 
 # The (Spark, Delta) pairs on which `nox -s versions` runs the self-test.
 TESTED_VERSIONS = (("4.0.2", "4.0.0"), ("4.1.1", "4.2.0"), ("4.1.3", "4.4.0"), ("4.2.0", "4.4.1"), ("4.3.0", "4.5.0"))
-MIN_DELTA_RS = (1, 6)
+MIN_DELTA_RS = (1, 8)
 
 
 def parse_series(version: str) -> tuple[int, int] | None:

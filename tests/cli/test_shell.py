@@ -207,7 +207,7 @@ def test_help_variants_and_byte_order_mark(cli: Callable[..., CliResult], tmp_pa
     for line in ("\ufeffhelp", "--help", "  -h", "help;", "-h;", "--help ;"):
         answer = cli(f"--root {tmp_path}/lake shell", stdin=f"{line}\n")
         assert (answer.code, answer.out.count("Run a lakelog command")) == (0, 1), line
-        assert "Commands: adopt append apply changes check clean commit " in answer.out
+        assert "Commands: adopt append apply backfill changes check clean commit " in answer.out
     assert "Usage: lakelog latest" in cli(f"--root {tmp_path}/lake shell", stdin="help LATEST\n").out
     assert cli("help latest").out == cli("latest --help").out != ""
 

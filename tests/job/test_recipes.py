@@ -293,7 +293,7 @@ def test_spark_applications() -> None:
 def test_image_versions() -> None:
     text = (JOBS / "kubernetes" / "Dockerfile.spark").read_text(encoding="utf-8")
     package = build_delta_coordinates(pin("pyspark", "local"), pin("delta-spark", "local"))
-    assert f"FROM apache/spark:{pin('pyspark', 'local')}-" in text and package in text
+    assert f"FROM apache/spark:{pin('pyspark', 'local')} " in text and package in text
     assert package.replace(":", "_", 1).replace(":", "-") + ".jar" in text
     for image, file in (("lakelog:", "Dockerfile"), ("lakelog-spark:", "Dockerfile.spark")):
         assert f"registry.example.com/{image}{PROJECT['project']['version']}" in (JOBS / "kubernetes" / file).read_text(
