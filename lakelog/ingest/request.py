@@ -43,6 +43,8 @@ FILE_NOTES = "warning_file"
 DOUBTFUL_DELETE = "warning_doubtful_delete"
 # The warning column for a CSV row with a value that an option would read otherwise. This is a hazard too.
 DOUBTFUL_TEXT = "warning_doubtful_text"
+# The warning column for a flagged record whose values the topic would ignore. This is a hazard.
+IGNORED_VALUES = "warning_flagged"
 # The warning column for a number with leading zeros. Some exports pad all numbers, so only a column whose type was
 # inferred makes it a hazard. For that check, the second column lists the row's numbers: a folded ``name`` and ``text``.
 LEADING_ZEROS = "warning_leading_zeros"

@@ -158,6 +158,9 @@ RESTARTED_POSITIONS = "restarted_positions"
 #: More than eight partial updates of one key fail a quality rule because of each other, so a row may have quarantined
 #: values.
 INHERITED_VALUES = "inherited_values"
+#: Under ``soft.delete.values=fail``, the source has flagged a row that has values. It would keep its earlier values, or
+#: not be published if its key is new.
+FLAGGED_ROW = "flagged_row"
 KEY_HAZARDS = (
     MISSED_DELETE,
     IGNORED_DELETE,
@@ -180,6 +183,7 @@ KEY_HAZARDS = (
     UNREADABLE_KEYS,
     RESTARTED_POSITIONS,
     INHERITED_VALUES,
+    FLAGGED_ROW,
 )
 
 ALLOWABLE_HAZARDS = (*ROW_HAZARDS, *VALUE_HAZARDS, *COLUMN_HAZARDS, *FILE_HAZARDS, *KEY_HAZARDS)

@@ -11,7 +11,7 @@ from pathlib import Path
 import pytest
 from deltalake import DeltaTable
 
-from lakelog import InvalidConfig, Lake
+from lakelog import InvalidConfig, InvalidRequest, Lake
 from lakelog.storage import table_properties
 from tests.compatibility.write_release_5fa898eb import NOW, write_changes
 from tests.compatibility.write_release_8d7f0c85 import ERASED_KEY, MINUTE_MS, write_accounts, write_members
@@ -161,6 +161,19 @@ def test_upgrade_survives_a_kill_at_each_commit_and_the_project_continues(lake, 
     periods = read_table("orders/history", "id", "revision", "status")
     assert [period for period in periods if period[0] in (ERASED_KEY, 4)] == [(4, 1, "new"), (4, 3, "paid")]
     assert lake.topic("orders").verify().problems == []
+
+
+@pytest.mark.long
+def test_a_flagged_row_stops_until_its_rule_is_chosen(lake, folder):
+    lake.upgrade()
+    write_members(folder, 5, "9,closed,true")
+    with pytest.raises(InvalidRequest, match=r"flagged in gone.*id=9") as stopped:
+        lake.run(topic="members")
+    assert read_members() == [*MEMBERS, (4, "basic", False)]
+
+    eval(re.search(r"as they arrive, run (.*?\}\))", str(stopped.value))[1], {"lake": lake})
+    lake.run(topic="members")
+    assert read_members() == [*MEMBERS, (4, "basic", False), (9, "closed", True)]
 
 
 @pytest.mark.long

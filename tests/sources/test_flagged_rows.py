@@ -2,11 +2,10 @@
 
 import datetime
 import json
-import re
 
 import pytest
 
-from lakelog import InvalidRecords, Lake
+from lakelog import InvalidRecords, InvalidRequest, Lake
 from lakelog.model.soft_deletes import SETTING, SOURCE, VALUES
 from tests.ingest.debezium.streams import START_MS, postgresql
 from tests.ingest.transforms.shop import succeed
@@ -177,21 +176,15 @@ def test_an_existing_topic_warns_and_keeps_its_rule_until_it_opts_in(spark, cli,
     succeed(cli, init)
     assert config.read_text() == written
 
-    # An earlier release did not store the rule.
-    config.write_text(written.replace(f'"{VALUES}" = "{SOURCE}", ', ""))
-    Lake(spark, str(tmp_path / "lake")).topic("t").configure({VALUES: None})
-    succeed(cli, init)
+    Lake(spark, str(tmp_path / "lake")).topic("t").configure({VALUES: "stored"})
     succeed(cli, f"{init} --replace --yes")
-    assert VALUES not in config.read_text()
     deliver("t_2024-01-09.csv", "id,name,deleted_at 1,z,2024-01-04T00:00:00Z 2,b,2024-01-01T00:00:00Z 3,c, 4,d,")
-    said = " ".join(succeed(cli, "run --all").split())
-    # The first dump has one flagged row, and the second has two.
-    assert "set it to stored. (3 records)" in said
+    succeed(cli, "run --all")
     assert read() == [(1, "a", day(4)), (3, "c", None), (4, "d", None)]
 
-    succeed(cli, re.search(r"as they arrive, run `?lakelog (.*?source)", said)[1])
+    succeed(cli, f"topic configure t {VALUES}={SOURCE}")
     deliver("t_2024-01-10.csv", "id,name,deleted_at 1,z,2024-01-04T00:00:00Z 2,b,2024-01-01T00:00:00Z 3,c, 4,e,")
-    assert "as they arrive" not in " ".join(succeed(cli, "run --all").split())
+    succeed(cli, "run --all")
     expected = [(1, "z", day(4)), (2, "b", day(1)), (3, "c", None), (4, "e", None)]
     assert read() == expected
     succeed(cli, f"{init} --replace --yes")
@@ -199,11 +192,12 @@ def test_an_existing_topic_warns_and_keeps_its_rule_until_it_opts_in(spark, cli,
     assert read() == expected
 
 
-def test_an_existing_topic_counts_the_flagged_records_of_an_append(lake):
-    topic = lake.create_topic("t", key="id INT", value="name STRING", settings={SETTING: "gone"})
+def test_a_topic_without_a_choice_stops_at_flagged_records_with_values(lake):
+    topic = lake.create_topic("t", key="id INT", value="name STRING", settings={SETTING: "gone", VALUES: "fail"})
     rows = lake.spark.sql("SELECT * FROM VALUES (1, 'a', true), (2, 'b', true), (3, NULL, true) AS t(id, name, gone)")
-    ((text, count),) = topic.append(rows, delete_when="gone").warnings.items()
-    assert (VALUES in text, count) == (True, 2)
+    with pytest.raises(InvalidRequest, match=VALUES) as stopped:
+        topic.append(rows, delete_when="gone")
+    assert (stopped.value.details["examples"], topic.ends()) == (["id=1", "id=2"], {0: 0})
     topic.configure({VALUES: "stored"})
     assert topic.append(rows, delete_when="gone").warnings == {}
 

@@ -1,7 +1,7 @@
 """Recognize the deletes that a source flags in the topic's own ``soft.delete.column``. See `derived.FLAGGED`.
 
 `mark_rows` runs inside the mapping, where the source's column still exists. `mark_records` then turns its result into
-the header, or into a warning if the topic does not publish the values of such records.
+the header, or into a hazard under ``soft.delete.values=fail``.
 """
 
 from __future__ import annotations
@@ -12,13 +12,12 @@ from typing import TYPE_CHECKING, NamedTuple
 
 from lakelog.ingest.columns import build_names_sql, fold_name, list_names
 from lakelog.ingest.inputs.tabular import CORRUPT, EXTRA, INTERNAL, SRC, TabularInput, flatten_type, get_column
-from lakelog.ingest.request import Request
+from lakelog.ingest.request import IGNORED_VALUES, Request
 from lakelog.ingest.values.conversion import convert_timestamp
 from lakelog.ingest.values.texts import describe_mismatch, parse_text
 from lakelog.model import derived, soft_deletes
 from lakelog.model.column_settings import TIME_TYPES, select_columns
 from lakelog.model.config import CHANGE_ONLY_COLUMNS, INSERT_ONLY_COLUMNS, KEPT_COLUMNS
-from lakelog.model.hints import configure_hint
 from lakelog.model.mapping import RowMapping, find_references, parse_output_name
 from lakelog.model.names import quote_identifier, quote_literal
 from lakelog.model.records import FLAT_FIELDS, UNUSED_FIELD, Types
@@ -34,8 +33,6 @@ if TYPE_CHECKING:
 FLAGGED = "flagged"
 # A column of the mapping: whatever values the row has are meant for the table.
 MAY_HAVE_VALUES = f"{INTERNAL}may_have_values"
-# The warning column for a flagged record whose values the topic ignores.
-IGNORED_VALUES = "warning_flagged"
 
 
 class OwnFlag(NamedTuple):
@@ -44,7 +41,7 @@ class OwnFlag(NamedTuple):
     Attributes:
         ordering: The topic's ordering columns, which even a delete without values has.
         change_only: Its change-only columns, which describe a change and not the row.
-        is_followed: The topic publishes the values and times of flagged records. Otherwise it only warns.
+        is_followed: The topic publishes the values and times of flagged records. Otherwise it stops at one.
     """
 
     flag: Flag
@@ -148,7 +145,7 @@ def mark_records(log: TopicLog, request: Request, mapping: RowMapping, own: OwnF
         return request
     flagged = F.col(FLAGGED)
     if not own.is_followed:
-        rows = rows.withColumn(IGNORED_VALUES, F.when(flagged["has_values"], _describe_ignored(log, own.flag)))
+        rows = rows.withColumn(IGNORED_VALUES, F.when(flagged["has_values"], _describe_ignored(own.flag)))
         return replace(request, rows=rows.drop(FLAGGED))
     nullable = list_names("value", log.types.value) if mapping.ignore_nulls else select_columns(log, KEPT_COLUMNS)
     nulls = [F.when(F.col("value")[name].isNull(), name) for name in nullable]
@@ -161,10 +158,8 @@ def mark_records(log: TopicLog, request: Request, mapping: RowMapping, own: OwnF
     return replace(request, rows=rows.withColumn("headers", headers).drop(FLAGGED))
 
 
-def _describe_ignored(log: TopicLog, flag: Flag) -> str:
-    command = configure_hint(log.name, soft_deletes.VALUES, soft_deletes.SOURCE)
+def _describe_ignored(flag: Flag) -> str:
     return (
-        f"Rows that the source has flagged in {flag.name} keep their earlier values, and are not published if their key"
-        f" is new. To publish them as they arrive, run {command}. To keep them as they are without this warning, set"
-        f" it to {soft_deletes.STORED}."
+        f"Rows that the source has flagged in {flag.name} would keep their earlier values, and would not be published"
+        " if their key is new."
     )

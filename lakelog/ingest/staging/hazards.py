@@ -11,17 +11,20 @@ from typing import TYPE_CHECKING
 from lakelog.ingest.columns import build_names_sql, list_names
 from lakelog.ingest.files.file_order import format_file_path
 from lakelog.ingest.inputs.tabular import flatten_type
-from lakelog.ingest.request import DOUBTFUL_DELETE, DOUBTFUL_TEXT, LEADING_ZEROS, Request
+from lakelog.ingest.request import DOUBTFUL_DELETE, DOUBTFUL_TEXT, IGNORED_VALUES, LEADING_ZEROS, Request
+from lakelog.ingest.staging.examples import find_affected
 from lakelog.ingest.staging.ignored_deletes import describe_ignored_deletes
 from lakelog.ingest.staging.missing_columns import describe_missing, find_losses
 from lakelog.ingest.values.texts import is_number
+from lakelog.model import soft_deletes
 from lakelog.model.config import INFERRED
 from lakelog.model.delete_signs import list_delete_words
 from lakelog.model.hazards import Hazard, apply_policy, is_reported, locate_hazard
-from lakelog.model.hints import cli_hint, locate_source_option
+from lakelog.model.hints import cli_hint, configure_hint, locate_source_option
 from lakelog.model.input_settings import (
     AMBIGUOUS_TEXT,
     EMPTY_ORDER,
+    FLAGGED_ROW,
     HAZARD_POLICY,
     IGNORED_DELETE,
     MISSED_DELETE,
@@ -116,6 +119,8 @@ def check_hazards(
             if sentence := group.asDict().get(name):
                 doubt = Hazard(sentence, kind=kind, file=format_file_path(group["src"] or "") if is_files else "")
                 hazards[doubt] = hazards.get(doubt, 0) + group["all"]
+        if sentence := group.asDict().get(IGNORED_VALUES):
+            hazards[_describe_flagged(log, sentence, accepted)] = hazards.get(sentence, 0) + group["all"]
     for mask in dict.fromkeys(filter(None, masks.values())):
         sources = [source for source in masks if masks[source] == mask]
         file = format_file_path(sources[0] or "")
@@ -143,6 +148,18 @@ def check_hazards(
             else:
                 notices[str(hazard)] = count
     return notices | apply_policy(log, add_row_hazards(log, hazards, of_rows))
+
+
+def _describe_flagged(log: TopicLog, sentence: str, accepted: DataFrame) -> Hazard:
+    """Return the hazard of flagged rows in a topic that has not chosen their values."""
+    follow = configure_hint(log.name, soft_deletes.VALUES, soft_deletes.SOURCE)
+    return Hazard(
+        sentence,
+        kind=FLAGGED_ROW,
+        fix=f"To publish them as they arrive, run {follow}. To keep the old values, set it to {soft_deletes.STORED}.",
+        examples=find_affected(accepted.filter(F.col(IGNORED_VALUES).isNotNull()).select("key")).examples,
+        always_stops=True,
+    )
 
 
 def _confirm_missing(
