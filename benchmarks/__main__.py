@@ -110,6 +110,7 @@ def main() -> None:
     life.add_argument("--scattered", type=float, default=0, help="the share of the updates that go to any key")
     life.add_argument("--uuid-keys", action="store_true", help="random texts in place of rising integers")
     life.add_argument("--no-deletion-vectors", action="store_true", help="in the table that readers query")
+    life.add_argument("--defaults", action="store_true", help="each side's own: deletion vectors only for lakelog")
     life.add_argument("--each-run", action="store_true", help="also print the costs of each run")
     periods = parser.add_argument_group(
         "history (not part of all; needs Spark 4.3; also takes --rows, --changes, --deletion-vectors and --sides)",
@@ -192,7 +193,7 @@ def main() -> None:
             has_uuid_keys=options.uuid_keys,
         )
         sides = options.sides.split(",") if options.sides else list(weeks.SIDES)
-        has_vectors = not options.no_deletion_vectors
+        has_vectors = None if options.defaults else not options.no_deletion_vectors
         with ProcessPoolExecutor(1, multiprocessing.get_context("spawn")) as pool:
             pool.submit(
                 weeks.main, workload, sides, options.repeats or 3, has_vectors=has_vectors, is_verbose=options.each_run

@@ -14,6 +14,7 @@ from pyspark.sql import DataFrame, functions
 from benchmarks.script import start_stock_session
 from lakelog import Lake, Topic
 from lakelog.api.base_lake import system_clock
+from lakelog.model.config import PUBLISHED_VECTORS
 from lakelog.storage.catalog import DELETION_VECTORS
 from lakelog.storage.operation_conf import SHUFFLE_PARTITIONS, SNAPSHOT_PARTITIONS
 from lakelog.storage.versions import parse_series
@@ -67,11 +68,14 @@ def keep_newest(changes):
 
 
 class Side(ABC):
-    """A way to keep the current rows in ``table``, which has deletion vectors if ``has_vectors`` is true."""
+    """A way to keep the current rows in ``table``, which has deletion vectors by ``has_vectors``.
+
+    With None, each side has its default.
+    """
 
     columns = COLUMNS
 
-    def __init__(self, spark, schema: str, *, has_vectors: bool = False) -> None:
+    def __init__(self, spark, schema: str, *, has_vectors: bool | None = False) -> None:
         self.spark = spark
         self.schema = schema
         self.has_vectors = has_vectors
@@ -85,7 +89,7 @@ class Side(ABC):
     def create_table(self, rows) -> None:
         """Create ``table`` with its first rows."""
         writer = rows.writeTo(self.table).using("delta")
-        writer.tableProperty(DELETION_VECTORS, str(self.has_vectors).lower()).create()
+        writer.tableProperty(DELETION_VECTORS, str(bool(self.has_vectors)).lower()).create()
 
     def read(self):
         """Return the current rows."""
@@ -98,7 +102,7 @@ class AutoCdc(Side):
     A pipeline rejects a Delta target, so the class is called directly. That also spares it the pipeline's overhead.
     """
 
-    def __init__(self, spark, schema: str, *, has_vectors: bool = False) -> None:
+    def __init__(self, spark, schema: str, *, has_vectors: bool | None = False) -> None:
         super().__init__(spark, schema, has_vectors=has_vectors)
         self._handler = None
         self._batches = 0
@@ -174,9 +178,11 @@ class Lakelog(Side):
     clock = staticmethod(system_clock)
 
     def __init__(
-        self, spark, schema: str, settings: Mapping[str, object] | None = None, *, has_vectors: bool = False
+        self, spark, schema: str, settings: Mapping[str, object] | None = None, *, has_vectors: bool | None = False
     ) -> None:
         super().__init__(spark, schema, has_vectors=has_vectors)
+        if has_vectors is False:
+            settings = {PUBLISHED_VECTORS: False, **(settings or {})}
         self._options: dict[str, object] = {"settings": settings}
         self._config = None
         self.last_run = None
@@ -196,7 +202,7 @@ class Lakelog(Side):
                 key_columns="id",
                 order_by="version",
                 delete_when=IS_DELETE,
-                deletion_vectors=self.has_vectors,
+                deletion_vectors=bool(self.has_vectors),
                 **self._options,
             )
         (self.last_run,) = lake.run(self._config)

@@ -64,7 +64,7 @@ class Orders:
             "orders", str(folder / "in"), key_columns="id", order_by="updated_at", deletion_vectors=vectors == "all"
         )
         if vectors == "none":
-            self.lake.topic("orders").configure({"deletion.vectors": False})
+            self.lake.topic("orders").configure({"deletion.vectors": False, "publish.deletion.vectors": False})
         self.run()
 
     def deliver(self, changes: int, among: int | None = None) -> None:

@@ -51,7 +51,7 @@ class UnmaintainedAutoCdc(AutoCdcWithFeed):
     columns = COLUMNS
     vacuumed_at: int | None = None
 
-    def __init__(self, spark, schema: str, *, has_vectors: bool, clock: Clock) -> None:
+    def __init__(self, spark, schema: str, *, has_vectors: bool | None, clock: Clock) -> None:
         super().__init__(spark, schema, has_vectors=has_vectors)
         self.clock = clock
 
@@ -76,7 +76,7 @@ class ScheduledLakelog(Lakelog):
     columns = COLUMNS
     vacuumed_at: int | None = None
 
-    def __init__(self, spark, schema: str, *, has_vectors: bool, clock: Clock) -> None:
+    def __init__(self, spark, schema: str, *, has_vectors: bool | None, clock: Clock) -> None:
         super().__init__(spark, schema, has_vectors=has_vectors)
         self.clock = clock
 
@@ -123,7 +123,7 @@ def measure_get(side: ScheduledLakelog, keys: Sequence[object]) -> float:
 class Life:
     """The sides' tables, from their first load on, and the cost of each later run."""
 
-    def __init__(self, spark, folder: Path, prefix: str, names: Sequence[str], *, has_vectors: bool) -> None:
+    def __init__(self, spark, folder: Path, prefix: str, names: Sequence[str], *, has_vectors: bool | None) -> None:
         self.inbox = folder / prefix
         self.clock = Clock()
         self.sides = {
@@ -203,7 +203,7 @@ def format_steps(seconds: Mapping[str, float]) -> str:
     return ", ".join(f"{name} {cpu:.1f} s" for name, cpu in seconds.items() if cpu >= 0.05)
 
 
-def main(workload: Workload, names: Sequence[str], repeats: int, *, has_vectors: bool, is_verbose: bool) -> None:
+def main(workload: Workload, names: Sequence[str], repeats: int, *, has_vectors: bool | None, is_verbose: bool) -> None:
     """Play the workload on new tables ``repeats`` times.
 
     Call it in a process of its own, which can then not import delta-rs.

@@ -2,13 +2,13 @@
 
 from __future__ import annotations
 
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 from typing import TYPE_CHECKING, Any
 
 from lakelog.errors import Damaged
 from lakelog.latest.completeness import ScannedFile
 from lakelog.latest.fold import RankedRange
-from lakelog.latest.key_ranges import KeyField, find_ranges, list_key_fields
+from lakelog.latest.key_ranges import KeyField, find_ranges, is_scattered, list_key_fields
 from lakelog.metadata.progress import COUNTS, format_rebuild_advice
 from lakelog.model.json_values import to_json_value
 from lakelog.model.spark_functions import F
@@ -64,6 +64,12 @@ class ChangeSet:
     def size(self) -> int:
         """The number of changes."""
         return sum(counts[name] for counts in self.counts.values() for name in CHANGE_COUNTS)
+
+    def without_scattered_ranges(self) -> ChangeSet:
+        """Leave out the ranges that skip too little to be worth reading their column for."""
+        return replace(
+            self, key_ranges={key: ranges for key, ranges in self.key_ranges.items() if not is_scattered(ranges)}
+        )
 
     def build_key_filter(self, qualifier: str = "") -> str:
         """Build a predicate that matches the `key_ranges` and the control rows. ``qualifier`` is an alias and a dot.

@@ -25,6 +25,8 @@ MAX_RANGES = 8
 GAP_DIVISOR = 20
 # Integer bounds are rounded to the next power of two above 1/ROUNDING_DIVISOR of their range.
 ROUNDING_DIVISOR = 32
+# Text keys whose first bytes are this far apart cover more than the ten digits, or half of the letters.
+SCATTERED_DISTANCE = 13
 # A string bound ends before any other character. Quotes, backslashes and dollar signs are parsed according to session
 # settings. Statistics replace invalid UTF-8, which keeps its order only in comparisons with ASCII.
 PLAIN_PREFIX = re.compile(rb"[^\x00-\x1f\x7e-\xff'\\$]*")
@@ -118,6 +120,15 @@ def find_ranges(values: Iterable[Any], limit: int = MAX_RANGES) -> list[tuple[An
     gaps = [(high - low, index) for index, (low, high) in enumerate(pairwise(positions), 1)]
     cuts = sorted(index for gap, index in heapq.nlargest(limit - 1, gaps) if gap * GAP_DIVISOR > span)
     return [(ordered[start], ordered[end - 1]) for start, end in pairwise([0, *cuts, len(ordered)])]
+
+
+def is_scattered(ranges: Sequence[tuple[Any, Any]]) -> bool:
+    """Return whether ranges of text start so differently that they rule out few keys, as those of UUIDs do."""
+    if not ranges or not isinstance(ranges[0][0], (bytes, bytearray)):
+        return False
+    low = ranges[0][0][:1] or b"\0"
+    high = ranges[-1][1][:1] or b"\0"
+    return bool(high[0] - low[0] >= SCATTERED_DISTANCE)
 
 
 def _locate_bytes(ordered: Sequence[Any]) -> list[int]:

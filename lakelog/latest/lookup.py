@@ -116,6 +116,27 @@ def collect_keys(log: TopicLog, rows: DataFrame) -> KeySet:
     return KeySet.collect(rows, log.types.key, build_bucket(log))
 
 
+def count_live_keys_roughly(log: TopicLog, state: TopicState) -> int:
+    """Count the live keys from the merge counts, without a scan. A delete of a key that was not live makes it too low.
+
+    Cost: if there are unmerged records, two lookups of their keys.
+    """
+    totals = state.progress.totals()
+    merged = totals["inserted"] - totals["deleted"]
+    if not state.tail_starts:
+        return merged
+    keys = collect_keys(log, plan_pinned_query(log, build_tail_sql(log, state)))
+    before = 0 if state.progress.empty else _look_up_stored(log, state, keys).filter("NOT tombstone").count()
+    return merged - before + look_up_rows(log, state, keys).filter("NOT tombstone").count()
+
+
+def _look_up_stored(log: TopicLog, state: TopicState, keys: KeySet) -> DataFrame:
+    buckets = ", ".join(map(str, keys.buckets or [0]))
+    return keys.scan(
+        plan_pinned_query(log, f"{build_stored_sql(log, state.progress.version)} AND bucket IN ({buckets})")
+    )
+
+
 def look_up_rows(log: TopicLog, state: TopicState, keys: KeySet) -> DataFrame:
     """Return the rows of `fresh.read_fresh_rows` that have one of the keys. Starts no Spark job.
 
@@ -126,9 +147,7 @@ def look_up_rows(log: TopicLog, state: TopicState, keys: KeySet) -> DataFrame:
     """
     sides = []
     if not state.progress.empty:
-        buckets = ", ".join(map(str, keys.buckets or [0]))
-        stored = plan_pinned_query(log, f"{build_stored_sql(log, state.progress.version)} AND bucket IN ({buckets})")
-        stored = keys.scan(stored)
+        stored = _look_up_stored(log, state, keys)
         if not state.tail_starts:
             return stored
         # A stored row precedes every unmerged record, whatever offset it has kept.

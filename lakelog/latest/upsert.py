@@ -374,8 +374,9 @@ class Upsert:
             )
             offsets = [mark.offset for mark in self.before.marks.values()]
             floor = round_offset_down(min(offsets if compared.least is None else [compared.least, *offsets])) or -1
+            # The offsets identify the rows, so the keys serve only to skip files.
             where += (
-                f" AND {compared.build_key_filter()} AND offset >= {floor}L"
+                f" AND {compared.without_scattered_ranges().build_key_filter()} AND offset >= {floor}L"
                 f" AND (bucket = {CONTROL_BUCKET} OR ({is_new}) OR {build_offset_filter(replaced, log.partitions)})"
             )
         rows = silver.to_stored_rows(log, compared.changes, self.now)

@@ -24,6 +24,8 @@ class KeyedTable(ABC):
 
     # Whether every record adds a row, so that repeated changes of a key count each time.
     grows_with_records = False
+    # The number of files in which a tiny table is as compact as it can be.
+    fewest_files = 1
 
     def __init__(self, log: TopicLog, table: TableRef, name: str) -> None:
         self.log = log
@@ -57,6 +59,9 @@ class KeyedTable(ABC):
 
 class LatestTable(KeyedTable):
     """The latest table, which is always sorted by key."""
+
+    # The control rows have their own.
+    fewest_files = 2
 
     def __init__(self, log: TopicLog) -> None:
         super().__init__(log, log.silver, "silver")

@@ -156,7 +156,9 @@ def _optimize_log(log: TopicLog, end: LogEnd, *, closed: bool) -> tuple[int, int
         for index, tail in sorted(end.tails.items())
         if closed and tail.active
     ]
-    if sum(not RECORD_FILE.search(uri) for uri in open_table(log.spark, log.table).files()) >= MIN_FILES_TO_COMPACT:
+    has_many = TableFacts(log.spark, log.table).files >= MIN_FILES_TO_COMPACT
+    uris = open_table(log.spark, log.table).files() if has_many else []
+    if sum(not RECORD_FILE.search(uri) for uri in uris) >= MIN_FILES_TO_COMPACT:
         chosen.append(f"partition = {TOKEN_PARTITION} OR segment < 0")
     if not chosen:
         return 0, 0
@@ -208,10 +210,7 @@ def _compact_system_tables(log: TopicLog) -> dict[str, tuple[int, int]]:
     compacted = {}
     for name in SYSTEM_TABLES:
         table = TableRef.of(log.root, "_lakelog", name)
-        if (
-            table_properties.read(log.spark, table) is None
-            or len(history.list_input_files(tables.read(log.spark, table))) < MIN_FILES_TO_COMPACT
-        ):
+        if table_properties.read(log.spark, table) is None or TableFacts(log.spark, table).files < MIN_FILES_TO_COMPACT:
             continue
         try:
             compacted[f"_lakelog/{name}"] = history.optimize(log.spark, table)

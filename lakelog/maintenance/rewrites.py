@@ -7,7 +7,8 @@ Each table gets the cheapest of three rewrites that is due:
 - **Sort** the whole table, once a fifth of its rows have changed. Delta hides a rewrite from streams only if it
   replaces whole partitions, so a key range cannot be sorted alone.
 
-The decisions use the merge progress, the `baselines` and the tables' metadata. A tiny table is sorted every time.
+The decisions use the merge progress, the `baselines` and the tables' metadata. A tiny table is sorted
+whenever it has more files than it needs.
 """
 
 from __future__ import annotations
@@ -21,6 +22,7 @@ from lakelog.latest import silver
 from lakelog.latest.ordering_sql import build_from_offsets_sql
 from lakelog.maintenance import baselines, small_files
 from lakelog.maintenance.baselines import Baseline
+from lakelog.maintenance.hidden_rows import may_have_hidden_rows
 from lakelog.maintenance.keyed_tables import KeyedTable
 from lakelog.metadata.progress import Progress, read_progress
 from lakelog.model import limits
@@ -81,10 +83,16 @@ class Rewrites:
         return baselines.derive(self.log, self._progress, now=self.now)
 
     def _maintain_tiny(self, table: KeyedTable) -> None:
+        facts = table.facts
+        hides_rows = table.may_hide_rows and (
+            self.full or may_have_hidden_rows(facts.commits, is_clustered=facts.is_clustered)
+        )
+        if facts.files <= table.fewest_files and not (hides_rows or self.full):
+            return
         z_order = table.find_z_order(None)
         is_purged = self._sort(table, z_order)
         self._combine(table)
-        if not is_purged and self._is_purge_due(table, purged_at=0):
+        if hides_rows and not is_purged and self._is_purge_due(table, purged_at=0):
             self._purge(table, z_order)
 
     def _maintain(self, table: KeyedTable, baseline: Baseline) -> Baseline:

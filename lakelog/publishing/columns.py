@@ -2,9 +2,10 @@
 
 from __future__ import annotations
 
+from collections.abc import Iterable
 from typing import TYPE_CHECKING, Any
 
-from lakelog.errors import InvalidConfig, Refused
+from lakelog.errors import NOTHING_WRITTEN, InvalidConfig, Refused
 from lakelog.latest import history_columns, soft_deletes, views
 from lakelog.latest.layout import KEEP_ORDER_PROPERTIES
 from lakelog.model import delta_types
@@ -19,7 +20,7 @@ from lakelog.model.topic_log import TopicLog
 from lakelog.model.widening import build_struct
 from lakelog.publishing import target, vectors
 from lakelog.publishing.target import TIME_SETTING
-from lakelog.storage import statistics, tables
+from lakelog.storage import statistics, table_properties, tables
 from lakelog.storage.catalog import DELETION_VECTORS, requires_deletion_vectors
 from lakelog.storage.change_feed import FEED_COLUMNS
 from lakelog.storage.errors import get_condition, summarize_error
@@ -28,10 +29,12 @@ from lakelog.storage.schemas import create_schema
 from lakelog.storage.statement import lock_for_commit
 
 if TYPE_CHECKING:
+    from pyspark.sql import SparkSession
     from pyspark.sql.types import StructType
 
+FEED_PROPERTY = "delta.enableChangeDataFeed"
 # A session may make new tables append-only.
-NEW_TABLE_PROPERTIES = {"delta.enableChangeDataFeed": "true", "delta.appendOnly": "false", **KEEP_ORDER_PROPERTIES}
+NEW_TABLE_PROPERTIES = {FEED_PROPERTY: "true", "delta.appendOnly": "false", **KEEP_ORDER_PROPERTIES}
 
 
 def find_flag(log: TopicLog) -> Flag | None:
@@ -145,6 +148,20 @@ def build_select_list(types: Types) -> list[str]:
         f"`{side}`.{quote_identifier(field)} AS {quote_identifier(name)}" if field else f"`{side}`"
         for name, side, field in list_columns(types)
     ]
+
+
+def require_mergeable_names(spark: SparkSession, topic: str, table: TableRef, names: Iterable[str]) -> None:
+    """Raise `InvalidConfig` for a name with a backtick, if the table has or will get a change data feed."""
+    name = next((name for name in names if "`" in name), None)
+    if name is None:
+        return
+    properties = table_properties.read(spark, table)
+    if properties is None or properties.get(FEED_PROPERTY, "").lower() == "true":
+        raise InvalidConfig(
+            f"{topic}: Delta cannot update a table with a change data feed if a column's name has a backtick: {name}.",
+            effect=NOTHING_WRITTEN,
+            fix=f"Rename the column with select, or create {table} yourself, without the feed.",
+        )
 
 
 def create(log: TopicLog, table: TableRef) -> None:

@@ -72,6 +72,7 @@ def publish(
     stale = overwrite or compare
     if not stale and state and state.cursor and find_pending(log, state, version) is None:
         return Published(log.name, str(table), None, state.cursor.version)
+    columns.require_mergeable_names(log.spark, log.name, table, columns.build_table_schema(log).names)
     ownership.require_own_lake(log, table, state, overwrite=overwrite)
     if state is None or state.cursor is None:
         target.require_all_separate(log.spark, log.root, log.name, log.config)
@@ -146,7 +147,9 @@ def require_publishable(
     Raises:
         Refused: It cannot, or it would lose a part of its definition or a column of its own (PUBLISH_REJECTED).
     """
-    columns.build_table_schema(log)
+    names = columns.build_table_schema(log).names
+    if table is not None:
+        columns.require_mergeable_names(log.spark, log.name, table, names)
     if table is not None and (state := read_state(log, table)) is not None:
         predecessor = predecessor or ownership.find_predecessor(log, state)
         predecessor = ownership.add_period_columns(log, table, state, predecessor)

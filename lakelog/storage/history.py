@@ -13,6 +13,7 @@ from lakelog.storage.commits import (
     find_version_by_tag,
     read_version_if_untagged,
 )
+from lakelog.storage.operation_conf import SHUFFLE_PARTITIONS
 from lakelog.storage.statement import ignore_retention, lock_for_commit, override_conf, plan_once, small_statement
 from lakelog.storage.tables import build_version_query, name_operations, overwrite, read, translate_errors
 
@@ -140,7 +141,9 @@ def count_files(result: list[Row]) -> tuple[int, int]:
 
 def vacuum(spark: SparkSession, table: TableRef, *, user_metadata: str | None = None, lite: bool = False) -> None:
     """VACUUM a table, always with its own retention. Cost: lists all of its files, or with ``lite`` reads its log."""
-    run_maintenance(spark, table, f"VACUUM {table.sql()}{' LITE' if lite else ''}", user_metadata, LISTING_CONF)
+    # Delta caches the list of files in the session's shuffle partitions, and reads it in seven stages.
+    with override_conf(spark, {SHUFFLE_PARTITIONS: None}, is_narrow=True), small_statement(spark):
+        run_maintenance(spark, table, f"VACUUM {table.sql()}{' LITE' if lite else ''}", user_metadata, LISTING_CONF)
 
 
 def run_maintenance(

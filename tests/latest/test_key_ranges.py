@@ -5,7 +5,7 @@ import random
 import pytest
 from pyspark.sql.types import BinaryType, DateType, LongType, StringType, TimestampType
 
-from lakelog.latest.key_ranges import MAX_RANGES, KeyField, find_ranges, list_key_fields
+from lakelog.latest.key_ranges import MAX_RANGES, KeyField, find_ranges, is_scattered, list_key_fields
 
 # SQL values of each type, including those that make no safe literal.
 VALUES = {
@@ -67,3 +67,8 @@ def test_spark_finds_each_value_within_its_own_range(spark):
     encoded = row.selectExpr(*[field.encoded for field in fields]).first()
     filters = [field.build_filter(find_ranges([value])) for field, value in zip(fields, encoded, strict=True)]
     assert dict(zip(values, row.selectExpr(*filters).first(), strict=True)) == dict.fromkeys(values, True)
+
+
+def test_only_text_that_starts_with_very_different_characters_is_scattered():
+    assert is_scattered([(b"00a3", b"ffe1")]) and is_scattered([(b"", b"a")])
+    assert not any(map(is_scattered, ([], [(1, 10**9)], [(b"order-1", b"order-9")], [(b"0999", b"1000")])))

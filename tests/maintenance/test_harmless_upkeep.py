@@ -6,7 +6,7 @@ from types import SimpleNamespace
 
 import pytest
 
-from lakelog import Conflict
+from lakelog import Conflict, InvalidConfig
 from lakelog.latest import layout
 from lakelog.maintenance import clustering, small_files
 from lakelog.maintenance.maintain import compact_bookkeeping
@@ -123,6 +123,21 @@ def test_a_commit_without_an_operation_does_not_stop_maintenance(lake, monkeypat
     monkeypatch.setenv(READER_VARIABLE, "spark")
     assert maintain_topic(customers._context, is_vacuum_due=False).skipped == []
     assert tables.read_history(lake.spark, table, 2)[-1]["operation"] == "WRITE"
+
+
+@pytest.mark.long
+def test_a_backtick_in_a_name_is_refused_unless_the_table_has_no_feed(lake, spark, tmp_path):
+    with pytest.raises(InvalidConfig, match="has a backtick: a`b"):
+        create_customers(lake, value="`a``b` STRING")
+    with pytest.raises(InvalidConfig, match="has a backtick: a`b"):
+        create_customers(lake, name="plain").configure(value="email STRING, `a``b` STRING")
+    spark.sql(f"CREATE TABLE delta.`{tmp_path}/own` (id BIGINT) USING delta")
+    topic = create_customers(lake, f"{tmp_path}/own", value="`a``b` STRING")
+    for text in ("first", "second"):
+        topic.append([{"id": 1, "a`b": text}])
+        topic.merge()
+        topic.publish()
+        assert read_published(topic) == [(1, text)]
 
 
 # ---- Databricks ----

@@ -22,12 +22,14 @@ DAY_MS = 86_400_000
 LAG_DAYS = 10
 ROWS = 4000
 FILES = 4
+COMBINING = json.dumps({"lakelog": "maintain", small_files.COMBINED: True})
 SETTINGS = {**ALL_VECTORS, "publish.table": True, "max.compaction.lag.ms": LAG_DAYS * DAY_MS}
 
 
-def build_commit(version, operation="MERGE", **metrics):
+def build_commit(version, operation="MERGE", *, predicate="[]", tag=None, **metrics):
     metrics = {name: str(number) for name, number in metrics.items()}
-    return {"version": version, "operation": operation, "operationMetrics": metrics}
+    described = {"operationParameters": {"predicate": predicate}, "userMetadata": tag}
+    return {"version": version, "operation": operation, "operationMetrics": metrics, **described}
 
 
 def build_merges(first, count, size=10, removed=0):
@@ -46,6 +48,9 @@ def build_merges(first, count, size=10, removed=0):
         (build_merges(0, 16, removed=1), False),
         ([*build_merges(31, 15), build_commit(30, "OPTIMIZE"), *build_merges(0, 30)], False),
         ([*build_merges(31, 16), build_commit(30, "OPTIMIZE")], True),
+        # Only the step's own OPTIMIZE of a part of the table counts.
+        ([build_commit(16, "OPTIMIZE", predicate="segment < 0"), *build_merges(0, 16)], True),
+        ([build_commit(16, "OPTIMIZE", predicate="segment >= 0", tag=COMBINING), *build_merges(0, 16)], False),
         # The history has expired.
         (build_merges(30, 1), True),
     ],

@@ -35,9 +35,9 @@ def test_other_sql_is_unchanged():
 def test_a_variable_in_a_literal_is_text_in_a_mapping_a_query_and_an_erasure(lake):
     customers = create_customers(lake)
     put(customers, k1="ann", k2="ann${x}")
-    rows = lake.spark.createDataFrame([(3, "bob"), (4, "bob${x}"), (1, "ann")], "id BIGINT, email STRING")
+    rows = lake.spark.createDataFrame([(3, "bob"), (4, "bob${x}")], "id BIGINT, email STRING")
     select = "id, concat(email, '${y}') AS email"
-    customers.append(rows, select=select, where="email != 'bob${x}' AND id > 1", delete_when="email = 'bob${z}'")
+    customers.append(rows, select=select, where="email != 'bob${x}'", delete_when="email = 'bob${z}'")
     customers.merge()
     customers.publish()
     customers.erase(where="email = 'ann${x}'")

@@ -348,7 +348,7 @@ def _run_query(table: DeltaTable, query: str, **others: DeltaTable) -> Iterator[
 def _to_history_row(commit: Commit) -> dict[str, Any]:
     """Convert a commit to a DESCRIBE HISTORY row with the columns that lakelog uses."""
     info = commit.info
-    columns = {name: info.get(name) for name in ("userMetadata", "engineInfo", "userName", "userId")}
+    columns = {name: info.get(name) for name in ("userMetadata", "engineInfo", "userName", "userId", "readVersion")}
     metrics = info.get("operationMetrics")
     return {
         **columns,

@@ -60,7 +60,7 @@ def test_a_name_must_identify_one_file_of_one_load(appends):
     assert choose("t", appends, ["y.csv"]) == {newer: None}
 
     name_files(appends, newer, files=[], dump=["/in/part1.csv", "/in/part2.csv"])
-    with pytest.raises(InvalidRequest, match=r"one of 2 files.*Revert the entire load by its id"):
+    with pytest.raises(InvalidRequest, match=r"one of the files.*Revert the entire load by its id"):
         choose("t", appends, ["part1.csv"])
 
 

@@ -21,18 +21,18 @@ from lakelog.metadata.tail import scan_log_end
 from lakelog.model import soft_deletes
 from lakelog.model.arguments import is_int, validate_settings
 from lakelog.model.column_settings import validate_column_settings, validate_flag, validate_history
-from lakelog.model.config import SETTINGS, TopicConfig, parse
+from lakelog.model.config import SETTINGS, UNPUBLISHED_COLUMNS, TopicConfig, parse
 from lakelog.model.log_state import DELETE
 from lakelog.model.names import TableRef, check_topic_name, resolve_root
 from lakelog.model.ordering import OrderingRule
 from lakelog.model.records import Types, list_flat_columns
 from lakelog.model.results import TopicDeleted
 from lakelog.model.side_topics import is_side_topic
-from lakelog.model.targets import CURRENT, HISTORY, Target
+from lakelog.model.targets import CURRENT, HISTORY, TARGETS, Target
 from lakelog.model.text import choose_hint
 from lakelog.model.topic_properties import HAS_REPLACED_ROWS, LOADED_WITH, NOTHING_LOADED
 from lakelog.model.warning import omit_warnings, warn
-from lakelog.publishing import ownership, target
+from lakelog.publishing import columns, ownership, target
 from lakelog.recovery import intents
 from lakelog.storage import frames, table_properties
 from lakelog.storage.table_properties import IDENTITY
@@ -97,6 +97,7 @@ def create_topic(
     if soft_deletes.SETTING in stored:
         validate_flag(settings, types)
     target.require_all_separate(context.spark, context.root, name, settings)
+    _require_mergeable_names(context, name, settings, types)
     if not is_lake:
         context.table.create()
     else:
@@ -150,6 +151,14 @@ def validate_partitions(partitions: int) -> None:
     if not is_int(partitions) or not 1 <= partitions <= 10_000:
         option = choose_hint("partitions=", "--partitions ")
         raise InvalidConfig(f"{option}{partitions!r}: must be an integer from 1 to 10000.")
+
+
+def _require_mergeable_names(context: LakeContext, topic: str, settings: TopicConfig, types: Types) -> None:
+    excluded = {name.lower() for name in settings.names(UNPUBLISHED_COLUMNS)}
+    names = [name for name, _, _ in columns.list_columns(types) if name.lower() not in excluded]
+    for kind in TARGETS:
+        if table := target.resolve(context.spark, context.root, topic, settings.text(kind.setting), kind):
+            columns.require_mergeable_names(context.spark, topic, table, names)
 
 
 def _finish_deletion(context: LakeContext, topic: Topic) -> bool:
