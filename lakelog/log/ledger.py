@@ -19,6 +19,7 @@ from typing import Any, NamedTuple
 
 from lakelog.ingest.identity import InputIdentity
 from lakelog.log.source_positions import (
+    ChangeStreamOffsets,
     DatabaseRead,
     SourcePosition,
     TableVersion,
@@ -27,7 +28,7 @@ from lakelog.log.source_positions import (
 )
 from lakelog.log.stored_rows import LEDGER_ROW_TYPE, LedgerRow, build_entry_key, select_entries
 from lakelog.log.tokens import TOKEN_PARTITION, TOKEN_SEGMENTS, Token, encode_result, match_digests, read_token_rows
-from lakelog.model.acceptance import Binding
+from lakelog.model.acceptance import Binding, bind_offsets
 from lakelog.model.hazards import Hazard
 from lakelog.model.names import format_sql_list
 from lakelog.model.topic_log import TopicLog
@@ -140,6 +141,11 @@ class LedgerEntry:
         return build_entry_key(self.name, self.revision)
 
 
+def name_start(source: str, entry: str) -> str:
+    """Return the `Binding.input` of a source's load, given the name of its entry, which says where it starts."""
+    return f"{source}\n{entry}"
+
+
 def bind_files(entries: Iterable[LedgerEntry]) -> Binding:
     """Tie an accepted hazard to the names and the content of a source's files."""
     return Binding("\n".join(f"{entry.name}\t{entry.content}" for entry in entries))
@@ -188,7 +194,9 @@ class SourceToken(Token):
         position = None if first is None else first.position
         if first is None or position is None:
             return bind_files(self.entries)
-        start = f"{self.source}\n{first.name}"
+        start = name_start(self.source, first.name)
+        if isinstance(position, ChangeStreamOffsets):
+            return bind_offsets(start, {f"{topic}-{index}": end for (topic, index), end in position.ends.items()})
         if isinstance(position, TableVersion):
             return Binding(f"{first.content}\n{start}\n{position.version}")
         return Binding(start, covers_findings=isinstance(position, DatabaseRead))

@@ -20,12 +20,6 @@ PADDED_KEY = "padded_key"
 ZERO_PADDED = "leading_zeros"
 #: A CSV row has the key ``Total`` or the like, and nothing but numbers, so sums count twice.
 TOTAL_ROW = "total_row"
-#: A value could be read in two ways, such as ``9357`` as a number or as base64, so a wrong one may be stored. The
-#: message names the option that decides.
-AMBIGUOUS_VALUE = "ambiguous_value"
-#: A change event has a number with more digits than its ``DOUBLE`` column holds, so it is rounded.
-ROUNDED_NUMBER = "rounded_number"
-VALUE_HAZARDS = (AMBIGUOUS_VALUE, ROUNDED_NUMBER)
 ROW_HAZARDS = (EMPTY_ORDER, FUTURE_ORDER, PADDED_KEY, ZERO_PADDED, TOTAL_ROW)
 
 # Hazards of an input's columns.
@@ -50,7 +44,7 @@ ONLY_KEYS = "only_keys"
 #: AWS DMS files have no header, so values may land in the wrong columns. Set ``columns``.
 GUESSED_COLUMNS = "guessed_columns"
 #: A change event without a schema has a decimal or bytes that can be read in two ways, or a number that ``DOUBLE``
-#: would round, so a wrong value is stored.
+#: would round, so a wrong value is stored. The same goes for base64 in a ``BINARY`` column of JSON from Spark.
 DOUBTFUL_VALUE = "doubtful_value"
 #: An unquoted CSV value is ``\N`` or ``NULL``, looks escaped, or is ``1.250`` among integers, and no option of the
 #: source says how to read it. Set ``null``, ``escapes`` or ``thousands_separator``.
@@ -186,7 +180,7 @@ KEY_HAZARDS = (
     FLAGGED_ROW,
 )
 
-ALLOWABLE_HAZARDS = (*ROW_HAZARDS, *VALUE_HAZARDS, *COLUMN_HAZARDS, *FILE_HAZARDS, *KEY_HAZARDS)
+ALLOWABLE_HAZARDS = (*ROW_HAZARDS, *COLUMN_HAZARDS, *FILE_HAZARDS, *KEY_HAZARDS)
 
 # Starts the warning of a record that is a hazard, and ends its kind. See `tag_hazard`.
 HAZARD_TAG = "\x1f"

@@ -159,6 +159,7 @@ def test_unknown_columns(orders):
     for source in sources:
         assert_rejected(orders, source, "Adding the column .*color")
     set_property(orders.bronze.path, "unknown.columns", "ignore")
+    set_property(orders.bronze.path, "input.hazards", "warn")
     assert [orders.append(source).records for source in sources] == [1, 1]
     set_property(orders.bronze.path, "inferred.columns", "color")
     assert_rejected(orders, sources[1], "would ignore the columns in inferred.columns")

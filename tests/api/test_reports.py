@@ -69,7 +69,7 @@ def test_a_lost_snapshot_is_listed_as_lost(root, cli):
 
 
 def test_warnings_are_logged_unless_the_caller_prints_them(stored, caplog):
-    topic, rows = stored.topic("orders"), pyarrow.table({"id": [1], "revision": [9]})
+    topic, rows = stored.topic("orders"), pyarrow.table({"id": [99], "revision": [9]})
     with print_warnings(print):
         assert topic.append(rows).warnings
     topic.append(rows)
@@ -83,7 +83,7 @@ def test_warnings_are_logged_unless_the_caller_prints_them(stored, caplog):
 
 
 def test_warnings_are_printed_without_a_logging_configuration(stored):
-    rows = "pyarrow.table({'id': [1], 'revision': [9]})"
+    rows = "pyarrow.table({'id': [99], 'revision': [9]})"
     script = f"import sys, lakelog, pyarrow; lakelog.Lake(sys.argv[1]).topic('orders').append({rows})"
     result = subprocess.run([sys.executable, "-c", script, stored.root], capture_output=True, text=True, check=True)
     (line,) = result.stderr.splitlines()

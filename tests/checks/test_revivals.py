@@ -85,8 +85,7 @@ def test_backlog_warns_and_a_direct_delete_counts(lake: Lake, tmp_path):
 @pytest.mark.long
 def test_a_delete_without_spark_turns_the_check_on(lake: Lake, spark, tmp_path, clock):
     value = "rev INT COMMENT 'Revision', seen TIMESTAMP_NTZ, tags MAP<STRING, ARRAY<DECIMAL(9,2)>>"
-    config = {"input.hazards": "fail_except_missing"}
-    topic = lake.create_topic("orders", key="id INT", value=value, order_by="rev", settings=config)
+    topic = lake.create_topic("orders", key="id INT", value=value, order_by="rev")
     schema = spark.table(topic.bronze.sql()).schema
     native = Lake(lake.root, clock=clock).topic("orders")
     native.append([{"id": 1, "rev": 5}, {"id": 2, "rev": 5}])

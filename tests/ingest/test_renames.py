@@ -103,7 +103,7 @@ def test_a_sender_renames_and_adds_columns(spark, cli, tmp_path, monkeypatch, fo
 
 @pytest.mark.long
 def test_a_suspicious_new_column_loads_once_it_is_listed(lake, write_file):
-    settings = {"unknown.columns": "add", "inferred.columns": "*", "input.hazards": "fail_except_missing"}
+    settings = {"unknown.columns": "add", "inferred.columns": "*"}
     topic = lake.create_topic("t", key="id INT", value="name STRING", settings=settings)
     path = write_file("in.csv", "id,op,fee", '1,D,""', "2,I,1.5")
     with pytest.raises(InvalidRequest, match="op may mark deletes.*looks like a renaming.*add op,fee to the topic's"):

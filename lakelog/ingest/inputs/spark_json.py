@@ -6,7 +6,7 @@ from typing import TYPE_CHECKING
 
 from lakelog.ingest.columns import is_struct
 from lakelog.ingest.inputs.tabular import flatten_type
-from lakelog.model.input_settings import AMBIGUOUS_VALUE, ONLY_KEYS, tag_hazard
+from lakelog.model.input_settings import DOUBTFUL_VALUE, ONLY_KEYS, tag_hazard
 from lakelog.model.records import Types
 from lakelog.model.spark_functions import F
 
@@ -36,7 +36,7 @@ def add_warnings(rows: DataFrame, types: Types) -> DataFrame:
             if column_type.typeName() == "binary":
                 data = F.col(side)[name] if is_struct(data_type) else F.col(side)
                 is_base64 = (F.length(data) % 4 == 0) & data.cast("string").rlike(BASE64)
-                warnings.append(F.when(is_base64, tag_hazard(AMBIGUOUS_VALUE, ENCODED.format(name))))
+                warnings.append(F.when(is_base64, tag_hazard(DOUBTFUL_VALUE, ENCODED.format(name))))
     if not warnings:
         return rows
     return rows.withColumn("warning_spark_json", F.when(F.col("src").rlike(PART_NAME), F.coalesce(*warnings)))

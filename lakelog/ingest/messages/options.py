@@ -19,7 +19,6 @@ CHANGE_OPTIONS: Choices = {
     "position.field": (),
     "timestamp.field": (),
 }
-HAZARD_SEPARATOR = "\t"
 KEY_IDENTIFIES_ROW = "key.identifies.row"
 KEY_COLUMN = "key.column"
 VALUE_COLUMN = "value.column"
@@ -28,11 +27,6 @@ READ_LOGICAL_TYPES = "logical.types"
 KEY_OPTIONS: Choices = {KEY_IDENTIFIES_ROW: ("true", "false"), KEY_COLUMN: ()}
 # The options that say how a key and a value make up a row.
 LAYOUT_OPTIONS: Choices = {**KEY_OPTIONS, VALUE_COLUMN: ()}
-
-
-def tag_hazard(kind: str, text: str) -> str:
-    """Return a decoder's warning in the form that the driver turns into a hazard of this kind."""
-    return f"{kind}{HAZARD_SEPARATOR}{text}"
 
 
 def has_layout(settings: Mapping[str, str]) -> bool:

@@ -13,15 +13,15 @@ from lakelog.ingest.files.tasks import ship_modules
 from lakelog.ingest.messages.decoder import PASSED_COLUMNS, RecordDecoder, decode_batches
 from lakelog.ingest.messages.events import TableName
 from lakelog.ingest.messages.format import MessageFormat
-from lakelog.ingest.messages.options import HAZARD_SEPARATOR, DecodeOptions
+from lakelog.ingest.messages.options import DecodeOptions
 from lakelog.ingest.messages.shapes import Shape, convert_to_shape, merge_shapes
 from lakelog.ingest.messages.tables import TableChoice, list_tables, parse_origin
 from lakelog.ingest.messages.types import TypeCollector, collect_batches
 from lakelog.ingest.request import CHANGED_AT, Request
 from lakelog.model import changes
 from lakelog.model.changes import CHANGE, DELETE, SKIPPED, SNAPSHOT, SNAPSHOT_END, TOMBSTONE, TRUNCATE, build_header_sql
-from lakelog.model.hazards import Hazard
-from lakelog.model.input_settings import ALLOWABLE_HAZARDS
+from lakelog.model.hazards import Hazard, select_tagged
+from lakelog.model.input_settings import tag_hazard
 from lakelog.model.mirroring import MirroredRanges
 from lakelog.model.origins import ChangeSummary, ServerProgress
 from lakelog.model.records import HEADERS, Types, build_schema, find_timestamp_problem, from_ms
@@ -196,12 +196,10 @@ def _list_events(groups: Sequence[Row]) -> set[str]:
 
 def _take_hazards(warnings: dict[str, int]) -> tuple[Hazard, ...]:
     """Remove the warnings that `tag_hazard` has marked, and return them as hazards."""
-    hazards = []
-    for warning in list(warnings):
-        kind, _, text = warning.partition(HAZARD_SEPARATOR)
-        if kind in ALLOWABLE_HAZARDS:
-            count = format_count(warnings.pop(warning), "message")
-            hazards.append(Hazard(text, kind=kind, fix=f"This concerns {count}."))
+    hazards = select_tagged(warnings)
+    for hazard, count in hazards.items():
+        del warnings[tag_hazard(hazard.kind, hazard)]
+        hazard.fix = f"This concerns {format_count(count, 'message')}."
     return tuple(hazards)
 
 

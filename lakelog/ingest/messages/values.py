@@ -8,11 +8,11 @@ from collections.abc import Callable
 from decimal import Decimal
 from typing import Any
 
-from lakelog.ingest.messages.options import DecodeOptions, tag_hazard
+from lakelog.ingest.messages.options import DecodeOptions
 from lakelog.ingest.values.converter import Converter, Converters, Field, Mismatch, format_json, parse_variant, require
 from lakelog.ingest.values.leading_zeros import WARNING as LEADING_ZEROS_WARNING
 from lakelog.ingest.values.scalars import from_micros, parse_text
-from lakelog.model.input_settings import DOUBTFUL_VALUE
+from lakelog.model.input_settings import DOUBTFUL_VALUE, tag_hazard
 
 NANOSECOND_OPTION = "nanosecond.handling.mode"
 JSON_COLUMN = "io.debezium.data.Json"

@@ -22,6 +22,7 @@ from lakelog.log import ledger
 from lakelog.log.ledger import LedgerEntry, SourceToken
 from lakelog.log.source_positions import ChangeStreamOffsets
 from lakelog.metadata.tail import read_log_end
+from lakelog.model.acceptance import find_accepted_offsets
 from lakelog.model.hints import compare_hint
 from lakelog.model.spark_functions import F
 from lakelog.sources.databases.chunks import Chunk
@@ -48,13 +49,17 @@ RELOAD_ADVICE = 'Set name = "NEW_NAME" on the database to read the stream from i
 
 @dataclass(frozen=True)
 class KafkaDemand:
-    """The ranges that have an origin and are not in the ledger of its topic, whose newest entry has ``number``."""
+    """The ranges that have an origin and are not in the ledger of its topic, whose newest entry has ``number``.
+
+    If the user has accepted a hazard of the next load, ``accepted`` has the ranges of that load.
+    """
 
     source: str
     origin: str
     epoch: int
     number: int
     spans: Spans
+    accepted: Spans
 
 
 class KafkaFeed(Feed[KafkaDemand]):
@@ -176,7 +181,13 @@ class KafkaFeed(Feed[KafkaDemand]):
                     if pending:
                         spans[partition] = pending[0][0], pending[-1][1]
         number = max((int(name.removeprefix("range ")) for name in entries), default=0)
-        return KafkaDemand(identity, origin, epoch, number, spans) if spans else None
+        ends = find_accepted_offsets(topic.accepted, ledger.name_start(identity, _name_entry(number + 1)))
+        accepted = {
+            (name, index): (first, ends[f"{name}-{index}"])
+            for (name, index), (first, _) in spans.items()
+            if first < ends.get(f"{name}-{index}", 0)
+        }
+        return KafkaDemand(identity, origin, epoch, number, spans, accepted) if spans else None
 
     def count(self, demand: KafkaDemand) -> int:
         """Count the offsets. In a shared Kafka topic, some of them have the messages of other tables."""
@@ -268,7 +279,7 @@ class KafkaFeed(Feed[KafkaDemand]):
         """Return the demand's ranges that start inside the chunk, up to its end."""
         spans = {
             partition: (first, min(end, self._spans[partition][1]))
-            for partition, (first, end) in sorted(demand.spans.items())
+            for partition, (first, end) in sorted((demand.accepted or demand.spans).items())
             if partition in self._spans and first in range(*self._spans[partition])
         }
         if not spans:
@@ -286,12 +297,16 @@ class KafkaFeed(Feed[KafkaDemand]):
         ends = {partition: end for partition, (_, end) in spans.items()}
         state = ChangeStreamOffsets(ends, label=", ".join(names)).encode()
         # Only one append can follow a given entry.
-        token = SourceToken.of(demand.source, [LedgerEntry(f"range {demand.number + 1}", 0, "", more=state)])
+        token = SourceToken.of(demand.source, [LedgerEntry(_name_entry(demand.number + 1), 0, "", more=state)])
         return Share(functools.reduce(operator.or_, conditions), token, demand.epoch, names, 0, spans == demand.spans)
 
     def locate(self, group: Row) -> str:
         """Name the partition and the offset."""
         return f"{group['topic']}-{group['partition']}, offset {group['first']}"
+
+
+def _name_entry(number: int) -> str:
+    return f"range {number}"
 
 
 def _add_range(ranges: list[list[int]], span: tuple[int, int]) -> None:

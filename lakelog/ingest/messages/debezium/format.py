@@ -14,13 +14,13 @@ from lakelog.ingest.messages.debezium.positions import read_position
 from lakelog.ingest.messages.debezium.values import ISO_MICROS, DebeziumConverters
 from lakelog.ingest.messages.events import NO_SCHEMA, ChangeEvent, Schema, TableName
 from lakelog.ingest.messages.format import MessageFormat
-from lakelog.ingest.messages.options import KEY_OPTIONS, READ_LOGICAL_TYPES, Choices, DecodeOptions, tag_hazard
+from lakelog.ingest.messages.options import KEY_OPTIONS, READ_LOGICAL_TYPES, Choices, DecodeOptions
 from lakelog.ingest.messages.parsing import read_field, split_schema
 from lakelog.ingest.messages.shapes import ENCODED_TYPES
 from lakelog.ingest.messages.values import InvalidMessage, MessageConverters
 from lakelog.ingest.values.converter import index_fields
 from lakelog.model.changes import CHANGE, DELETE, SKIPPED, SNAPSHOT, SNAPSHOT_END, TOMBSTONE, TRUNCATE
-from lakelog.model.input_settings import RESTARTED_POSITIONS
+from lakelog.model.input_settings import RESTARTED_POSITIONS, tag_hazard
 
 OPERATIONS = {"c": CHANGE, "u": CHANGE, "r": SNAPSHOT, "d": DELETE, "t": TRUNCATE}
 # How the PostgreSQL connector spells zero, in the types that it sends as text.

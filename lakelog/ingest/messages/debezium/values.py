@@ -14,7 +14,7 @@ from decimal import Decimal
 from typing import Any
 
 from lakelog.ingest.messages.debezium.options import DebeziumOptions
-from lakelog.ingest.messages.options import DecodeOptions, tag_hazard
+from lakelog.ingest.messages.options import DecodeOptions
 from lakelog.ingest.messages.values import (
     OUT_OF_RANGE,
     TOO_PRECISE,
@@ -27,7 +27,7 @@ from lakelog.ingest.messages.values import (
 from lakelog.ingest.values.converter import LOCAL_EPOCH, Converter, Converters, Field, Mismatch, Schema
 from lakelog.ingest.values.scalars import INTEGER_LIMITS, MICROS_PER_DAY, MICROSECOND, build_exact_context
 from lakelog.model.changes import UNAVAILABLE_REMEDY
-from lakelog.model.input_settings import DOUBTFUL_VALUE
+from lakelog.model.input_settings import DOUBTFUL_VALUE, tag_hazard
 
 DECIMAL = "org.apache.kafka.connect.data.Decimal"
 VARIABLE_DECIMAL = "io.debezium.data.VariableScaleDecimal"
