@@ -12,8 +12,17 @@ from lakelog.errors import NOTHING_WRITTEN, InvalidRequest
 from lakelog.ingest.columns import fold_name
 from lakelog.model import soft_deletes
 from lakelog.model.config import ALL_VECTORS, AUTO_VECTORS, HISTORY_COLUMNS, INFERRED, UNPUBLISHED_COLUMNS
+from lakelog.model.delete_signs import list_delete_words
 from lakelog.model.hints import name_option
-from lakelog.model.input_settings import ALIASES, ALL_COLUMNS, EXCEPT, format_aliases, parse_aliases
+from lakelog.model.input_settings import (
+    ALIASES,
+    ALL_COLUMNS,
+    ALLOWED_HAZARDS,
+    EXCEPT,
+    IGNORED_DELETE,
+    format_aliases,
+    parse_aliases,
+)
 from lakelog.model.records import UNUSED_FIELD
 from lakelog.model.toml_tables import flatten_table
 from lakelog.model.topic_defaults import UNKNOWN_COLUMNS
@@ -183,6 +192,10 @@ class SectionEdit:
             settings[INFERRED] = ",".join([_join(settings[INFERRED]), *(EXCEPT + name for name in declared)])
         if (aliases := self._edit_aliases(derived)) != parse_aliases(_join(settings.get(ALIASES))):
             settings[ALIASES] = format_aliases(aliases)
+        allowed = split_names(_join(settings.get(ALLOWED_HAZARDS)))
+        has_marks = any(map(list_delete_words, self._merge_columns(derived)))
+        if request.choices.delete_when in (NONE, "") and has_marks and IGNORED_DELETE not in allowed:
+            settings[ALLOWED_HAZARDS] = ",".join([*allowed, IGNORED_DELETE])
         if request.deletion_vectors:
             settings.pop(AUTO_VECTORS, None)
             settings |= ALL_VECTORS

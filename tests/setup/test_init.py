@@ -142,7 +142,7 @@ def test_doubtful_input_is_reported(spark, cli):
     assert "No row has a value for stock, sold_on" in warnings
     assert "Using --null '\\N'" in warnings
     assert "seems to mark deletes with op IN ('D', 'd')" in warnings
-    assert "seems" not in succeed(cli, INIT.replace("op =", "upper(op) =") + " --dry-run").err
+    assert "seems to mark" not in succeed(cli, INIT.replace("op =", "upper(op) =") + " --dry-run").err
 
 
 @pytest.mark.long

@@ -242,7 +242,8 @@ def test_a_file_that_is_corrected_as_advised_gets_its_types(spark, cli):
     assert read_published(spark) == [(1, "\uff11\uff12", 46175)]
 
     write(amount=["12", "1.50", "2"], updated_at=["6/2/2026", "5/21/2026", "5/22/2026"])
-    assert cli("init t ./in --yes --replace").code == 0
+    replaced = cli("init t ./in --yes --replace")
+    assert replaced.code == 0, replaced.err
     assert cli("run --all").code == 0
     assert read_published(spark) == [(1, 12, datetime.date(2026, 6, 2))]
 

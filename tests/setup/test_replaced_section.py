@@ -60,6 +60,12 @@ def test_none_removes_the_order_and_the_delete_condition():
     assert section["sources"] == [{"directory": "./in", "select": HASH, "pattern": "*.csv"}]
 
 
+def test_declining_deletes_keeps_the_marked_rows():
+    derived = {**SECTION, "value": f"{SECTION['value']}, op STRING"}
+    section = edit({"select": "*"}, delete_when="none").apply(derived)
+    assert section["settings"]["input.hazards.allowed"] == "ignored_delete"
+
+
 def test_a_source_that_moves_keeps_its_options():
     assert edit({"directory": "./archive"}).apply(None)["sources"] == [{**SOURCE, "directory": "./archive"}]
 
