@@ -4,7 +4,7 @@ import uuid
 
 import pytest
 
-from lakelog import InvalidConfig, Lake, NotReady
+from lakelog import InvalidConfig, InvalidRequest, Lake, NotReady
 from lakelog.checks import late_updates
 
 
@@ -63,8 +63,10 @@ def test_dumps_bulk_loads_and_copies_keep_columns(lake, tmp_path):
     synced = topic.sync(str(tmp_path / "dump.csv"))
     assert (synced.updated, synced.unchanged, synced.warnings) == (1, 1, {})
     (tmp_path / "bulk.csv").write_text("id,rev\n1,3\n")
-    (warning,) = topic.load(str(tmp_path / "bulk.csv"), identity="bulk").warnings
-    assert "has no column b, so NULL" in warning
+    with pytest.raises(InvalidRequest, match="has no column b, so NULL") as stopped:
+        topic.load(str(tmp_path / "bulk.csv"), identity="bulk")
+    topic.resume(accept=stopped.value.details["accept"])
+    topic.load(str(tmp_path / "bulk.csv"), identity="bulk")
     assert read_rows(topic) == {1: (1, None), 2: (1, 2)}
     assert lake.copy_topic("t", "copy", select="id, rev, a AS c").config.names("keep.columns") == ["c"]
 

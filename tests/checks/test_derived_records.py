@@ -2,6 +2,7 @@
 
 import datetime
 
+import pyarrow
 import pytest
 
 from lakelog import InvalidRecords, InvalidRequest, Lake, Refused
@@ -122,10 +123,9 @@ def test_undoing_the_delete_of_a_sync_is_a_hazard(lake):
     for writer, key in ((topic, 3), (native, 4)):
         (warning,) = writer.append([rows[0], rows[key], build_row(5, "late", 4)]).warnings
         assert "brings back 1 deleted key" in warning
-    topic.configure({"input.hazards": "fail"})
     for writer in (topic, native):
         with pytest.raises(InvalidRequest, match="brings back 1 deleted key"):
-            writer.append([rows[5]])
+            writer.append(pyarrow.Table.from_pylist([rows[5]]))
     assert topic.sync(rows[:3]).deleted == 2
     assert native.append([build_row(5, "new", 6)]).warnings == {}
     assert read_live(topic, "tier") == [(0, "a"), (1, "a"), (2, "a"), (5, "new")]

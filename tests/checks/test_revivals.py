@@ -68,6 +68,7 @@ def test_run_stops_and_the_advice_for_each_reading_publishes_its_rows(spark, cli
 @pytest.mark.long
 def test_backlog_warns_and_a_direct_delete_counts(lake: Lake, tmp_path):
     topic = lake.create_topic("orders", key="id INT", value="rev INT", order_by="rev", partitions=2)
+    topic.configure({"input.hazards": "warn"})
     for change in [(1, 5), (1, None), (1, 4), (1, 6)]:
         deliver(tmp_path / "in", change)
     (warning,) = load(topic, tmp_path / "in")

@@ -17,6 +17,7 @@ def test_suspicious_dumps_change_nothing(lake, cli, tmp_path):
     topic = lake.create_topic("t", key="id INT", value="item STRING", settings={"unknown.columns": "add"})
     topic.append([{"id": key, "item": "bolt"} for key in (1, 2, 3)])
     path = tmp_path / "dump.csv"
+    topic.configure({"input.hazards": "warn"})
     for text, error, message in [
         ("id,item\n", Refused, "is empty and would delete 3 of 3 rows"),
         ("id,item\n1,bolt\n1,nut\n", InvalidRecords, r'the key \{"id":1\} more than once'),
@@ -26,10 +27,14 @@ def test_suspicious_dumps_change_nothing(lake, cli, tmp_path):
         path.write_text(text)
         with pytest.raises(error, match=message):
             topic.sync(str(path))
+    topic.configure({"input.hazards": None})
     preview = cli(f"--root {lake.root} sync t {path} --dry-run")
     assert preview.out == "t: 0 new, 1 changed, 2 deleted, 0 unchanged (dry run, nothing was written)\n"
     assert "--confirm" in preview.err and "has no column item" in preview.err
     assert lake.topic("t").types.value.names == ["item"]
+    stopped = cli(f"--root {lake.root} sync t {path} --confirm")
+    assert stopped.code == 2 and "has no column item" in stopped.err
+    run_printed(cli, stopped.err, "--accept")
     confirmed = json.loads(cli(f"--root {lake.root} --json sync t {path} --confirm").out)
     assert confirmed["appended"]["offsets"] == {"0": [3, 6]}
     topic.configure({"input.hazards.allowed": "empty_dump"})

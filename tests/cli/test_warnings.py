@@ -19,7 +19,8 @@ from tests.administrator import vacuum_everything
 from tests.job.catalogs import create_schema
 
 TWO_HOSTS = "Writers on two hosts can lose commits"
-CREATE = "topic create t --key 'id INT' --value 'item STRING, rev INT'"
+# Under this policy, a hazard is printed as a warning too.
+CREATE = "topic create t --key 'id INT' --value 'item STRING, rev INT' --set input.hazards=warn"
 
 
 def write(name, *lines):
@@ -93,9 +94,9 @@ def test_report_that_cannot_be_written(stored, cli, tmp_path, monkeypatch):
 def test_warnings_about_appended_files(expect):
     expect(f"{CREATE} --order-by rev --set unknown.columns=add --set inferred.columns=rev")
     write("1.csv", "id,item,rev", "001,bolt,1", "2,nut,1")
-    write("2.csv", "id,item,rev", "3,pin,1")
+    write("2.csv", "id,item,rev", "3,pin,1", "2,nut,1")
     expect("append t 2.csv 1.csv", "Files load in path order", "has leading zeros")
-    expect(f"append t {write('3.csv', 'id,item,rev', '1,old,2', '4,cog,1')} --where \"item != 'old'\"", "where skipped")
+    expect(f"append t {write('3.csv', 'id,item,rev', '1,old,2', '4,cog,1')} --where \"item != 'old'\"", "where skips")
     expect(f"append t {write('4.csv', 'id,item,rev', '2,d,2')} --delete-when \"item = 'D'\"", "look like deletes")
     expect(f"append t {write('5.csv', 'id,item', '2,nut')}", "has no ordering column rev")
     expect(f"append t {write('6.ndjson', {'key': {'id': 2}})}", "has keys but no values")
@@ -201,7 +202,7 @@ def test_warning_about_a_late_key_after_an_adoption(expect, spark, tmp_path):
 
 @pytest.mark.long
 def test_warning_about_a_correction_under_a_partial_update(expect, spark):
-    expect(f"{CREATE} --order-by rev --set input.hazards=warn")
+    expect(f"{CREATE} --order-by rev")
     topic = Lake(spark, "./lake").topic("t")
     topic.append(write("1.csv", "id,item,rev", "1,blot,1"))
     topic.append([{"id": 1, "rev": 2}], partial=True)

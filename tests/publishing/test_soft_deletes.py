@@ -150,6 +150,7 @@ def test_the_time_of_the_first_delete_and_the_columns_that_stay(lake, clock, tmp
     assert [row["value"]["name"] for row in topic.read().filter("key.id = 3 AND tombstone").collect()].count("old") == 1
 
     (tmp_path / "keys.ndjson").write_text('{"key": {"id": 4}}\n')
+    topic.configure({"input.hazards": "warn"})
     assert "has keys but no values" in " ".join(topic.append(str(tmp_path / "keys.ndjson")).warnings)
     topic.configure({SETTING: ""})
     assert sorted(publish(topic)) == [2]

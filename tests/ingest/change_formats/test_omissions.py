@@ -67,6 +67,7 @@ def test_restart_is_followed_within_minutes(topic, append, build):
     # The second change of key 1 is from a long statement, so it is older than the first. All three are redelivered.
     before = [build(1, "a", 7, 100, 30), build(2, "a", 7, 200, 31), build(1, "b", 7, 300, 5)]
     assert append(build.__name__, *before, *before) == {}
+    topic.configure({"input.hazards": "warn"})
     (warning,) = append(build.__name__, build(3, "c", 1, 100, 90), build(1, "c", 1, 200, 95), build(3, "d", 1, 300, 99))
     assert "log positions went back" in warning
     assert append(build.__name__, build(2, "e", 1, 400, 120), before[0]) == {}
@@ -103,5 +104,5 @@ def test_key_that_moves_between_kafka_partitions_is_kept(lake, locate):
 
 @pytest.mark.long
 def test_move_at_one_scn_is_reported(lake):
-    _, (warning,) = move_name(lake, oracle, (2, 2))
-    assert "moved 1 key between rows in different Kafka partitions" in warning
+    with pytest.raises(InvalidRequest, match="moved 1 key between rows in different Kafka partitions"):
+        move_name(lake, oracle, (2, 2))

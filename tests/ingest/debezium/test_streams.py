@@ -156,7 +156,7 @@ def test_truncate_separates_the_changes_of_its_own_transaction(lake, tmp_path):
 
 @pytest.mark.long
 def test_new_snapshot_deletes_the_keys_that_it_lacks(lake, tmp_path):
-    topic = create_vans(lake)
+    topic = create_vans(lake, **{"input.hazards": "warn"})
     append(topic, tmp_path, *(postgresql("c", van(key, "old"), key * 100) for key in (1, 2, 3, 4)))
     first, late, last = (
         postgresql("r", van(key, "new"), 9000, snapshot=mark, second=60)
@@ -179,7 +179,7 @@ def test_new_snapshot_deletes_the_keys_that_it_lacks(lake, tmp_path):
 
 @pytest.mark.long
 def test_changes_after_a_failover_win(lake, tmp_path):
-    topic = create_vans(lake)
+    topic = create_vans(lake, **{"input.hazards": "warn"})
     old = [mysql("c", van(key, "old"), key * 100, file=412) for key in (1, 2, 3)]
     new = [mysql("u", van(key, f"new {pos}"), pos, file=3, server_id=12, second=60) for key, pos in ((1, 10), (1, 20))]
     append(topic, tmp_path, *old[:2])
@@ -211,7 +211,8 @@ def test_failover_is_seen_in_the_server_id_alone(lake, tmp_path):
 def test_snapshot_from_a_new_server_replaces_the_table(lake, tmp_path, monkeypatch):
     # The next append then sees only the tombstone that the snapshot adds.
     monkeypatch.setattr(origins, "RECENT_RECORDS", 1)
-    topic, options = create_vans(lake), {"snapshot.missing.keys": "delete", **TRUNCATE}
+    topic = create_vans(lake, **{"input.hazards": "warn"})
+    options = {"snapshot.missing.keys": "delete", **TRUNCATE}
     old = [postgresql("t", None, 10**9), *(postgresql("c", van(key, "old"), 10**9 + key) for key in (1, 2))]
     append(topic, tmp_path, *old, options=options)
     snapshot = postgresql("r", van(1, "restored"), 500, snapshot="last", second=600)

@@ -38,7 +38,7 @@ def build_kafka_frame(spark, rows):
 @pytest.mark.long
 @pytest.mark.parametrize("mapping", [{}, {"where": "true"}, {"partial": True}])
 def test_timestamps_order_the_partitions_and_offsets_order_each(lake, spark, mapping):
-    topic = lake.create_topic("orders", key="id INT", value="note STRING")
+    topic = lake.create_topic("orders", key="id INT", value="note STRING", settings={"input.hazards": "warn"})
     result = topic.append(build_frame(spark, MESSAGES), decode={"value": "json"}, **mapping)
     notes = {}
     for _, key, note in sorted(topic.read().select("offset", "key.id", "value.note").collect()):

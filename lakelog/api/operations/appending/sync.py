@@ -31,8 +31,10 @@ from lakelog.log.ledger import SourceToken
 from lakelog.log.loads import Appends
 from lakelog.log.tokens import SyncToken, Token
 from lakelog.metadata.tail import LogEnd
+from lakelog.model.acceptance import never_stop
 from lakelog.model.derived import records_times
 from lakelog.model.equality import build_comparable_sql
+from lakelog.model.hazards import apply_policy
 from lakelog.model.hints import cli_hint, configure_hint
 from lakelog.model.input_settings import ALLOWED_HAZARDS, EMPTY_DUMP
 from lakelog.model.mapping import RowMapping
@@ -95,11 +97,13 @@ def sync_dump(
     if dry_run:
         end = context.prepare_operation(dry_run=True)
         opened = append.open_source(context, source, files, mapping)
-        with translate_mapping_errors(mapping):
+        # A preview writes nothing, so it lists the hazards beside the counts.
+        with translate_mapping_errors(mapping), never_stop():
             policy = context.config.text("unknown.columns")
             log, dump = parse_input(context.log, opened, mapping, policy, fit=True)
-            warnings = comparer(log, dump, end, context.clock()).warnings
-        return Synced(context.name, None, dry_run, dict(warnings), **comparer.counts)
+            request = comparer(log, dump, end, context.clock())
+            warnings = {**request.warnings, **apply_policy(log, dict.fromkeys(request.hazards, 0))}
+        return Synced(context.name, None, dry_run, warnings, **comparer.counts)
     token = SyncToken(token) if isinstance(token, str) else token
     paths = tuple(normalize_path(path) for named in list_paths(source) for path in expand_glob(named))
     comparer.dump_time = read_dump_time(paths, token.day if isinstance(token, SourceToken) else None)
