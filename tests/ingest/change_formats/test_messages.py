@@ -430,4 +430,4 @@ def test_formats_run_where_lakelog_is_not_installed():
 def test_decimal_that_a_double_column_rounds_is_reported():
     numbers = ("9.99", "0.30000000000000004", "0.10000000000000001", "12345678901234567.89")
     records = decode("dynamodb", [WITH_VALUE["dynamodb"]({"N": text}) for text in numbers], {"val": "double"})
-    assert ["was rounded" in (record["warnings"] or "") for record in records] == [False, False, False, True]
+    assert ["is rounded" in (record["warnings"] or "") for record in records] == [False, False, False, True]

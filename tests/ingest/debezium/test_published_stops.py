@@ -1,0 +1,67 @@
+"""Change events that would give wrong rows stop before the write, under default settings."""
+
+import re
+
+import pytest
+
+from lakelog import InvalidRequest
+from tests.ingest.debezium.streams import create_vans, postgresql, van, write_lines
+
+pytestmark = pytest.mark.long
+
+
+class Stream:
+    """A published topic that follows a folder of messages."""
+
+    def __init__(self, lake, folder, value="name STRING"):
+        self.lake = lake
+        self.folder = folder / "in"
+        self.folder.mkdir()
+        self.topic = create_vans(lake, value=value, **{"publish.table": "true"})
+
+    def send(self, *messages):
+        write_lines(self.folder, *messages)
+
+    def run(self, options=None, **settings):
+        decode = {"key": "debezium", "value": "debezium", **(options or {})}
+        self.lake.run(
+            {"topics": {"vans": {"sources": [{"directory": str(self.folder), "decode": decode, **settings}]}}}
+        )
+        return self.read()
+
+    def read(self):
+        return dict(self.lake.spark.read.format("delta").load(f"{self.lake.root}/vans/published").collect())
+
+
+def test_a_new_snapshot_that_lacks_a_key(lake, tmp_path):
+    stream = Stream(lake, tmp_path)
+    stream.send(*(postgresql("c", van(key, "old"), key * 100) for key in (1, 2, 3)))
+    before = stream.run()
+    marks = {1: "first", 3: "last"}
+    stream.send(*(postgresql("r", van(key, "new"), 9000, snapshot=mark, second=60) for key, mark in marks.items()))
+    with pytest.raises(InvalidRequest, match=r"without 1 key.*id=2.*snapshot\.missing\.keys=delete"):
+        stream.run()
+    assert stream.read() == before == dict.fromkeys((1, 2, 3), "old")
+    assert stream.run({"snapshot.missing.keys": "delete"}) == {1: "new", 3: "new"}
+
+
+def test_a_decimal_that_is_also_base64(lake, tmp_path):
+    stream = Stream(lake, tmp_path, value="name DECIMAL(12,2)")
+    stream.send(postgresql("c", van(1, "1234"), 100))
+    with pytest.raises(InvalidRequest, match=r"valid both as a number and as base64.*doubtful_value"):
+        stream.run()
+    assert str(stream.run({"decimal.handling.mode": "precise"})[1]) == "-26588.24"
+
+
+def test_the_advice_for_a_renamed_column_works_for_old_and_new_messages(lake, tmp_path):
+    stream = Stream(lake, tmp_path)
+    stream.send(postgresql("c", van(1, "old"), 100))
+    stream.run()
+    stream.send(postgresql("u", {"id": 1, "full_name": "new"}, 200))
+    stream.topic.configure({"unknown.columns": "add"})
+    with pytest.raises(InvalidRequest, match="has no column name") as stopped:
+        stream.run()
+    select = re.search(r'select "(.*?)"', str(stopped.value))[1]
+    assert stream.run(select=select) == {1: "new"}
+    stream.send(postgresql("c", van(2, "old"), 150))
+    assert stream.run(select=select) == {1: "new", 2: "old"}
