@@ -45,14 +45,14 @@ class TableVersion(SourcePosition):
     """The last version that was read of a Delta table. The entry is named after the previous such version.
 
     Attributes:
-        warned: What the source has warned of so far.
+        signs: What has been seen of the table that tells events from current rows.
         commit: The fingerprint of that version's commit. Releases up to 0.7.0 did not store it.
         table_id: The table's id, if it has changed since the first read. The entry's content is the first id.
         written: For an overwrite of events, the most rows that it wrote. Its load leaves out those that it repeated.
     """
 
     version: int
-    warned: Sequence[str] = ()
+    signs: Sequence[str] = ()
     commit: str | None = None
     table_id: str | None = None
     written: int = 0
@@ -61,7 +61,7 @@ class TableVersion(SourcePosition):
         """Return the stored form."""
         optional = {
             "label": self.label,
-            "warned": list(self.warned),
+            "signs": list(self.signs),
             "commit": self.commit,
             "id": self.table_id,
             "written": self.written,
@@ -184,7 +184,7 @@ def parse_position(stored: Mapping[str, Any] | None) -> SourcePosition | None:
     if isinstance(stored.get("to"), int):
         return TableVersion(
             stored["to"],
-            warned=tuple(stored.get("warned", ())),
+            signs=tuple(stored.get("signs", ())),
             commit=stored.get("commit"),
             table_id=stored.get("id"),
             written=stored.get("written", 0),

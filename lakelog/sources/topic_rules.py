@@ -16,7 +16,7 @@ from lakelog.model.topic_log import TopicLog
 from lakelog.sources.files.settings import DirectorySettings
 from lakelog.sources.protocol import Source
 from lakelog.sources.sampled_input import has_tombstone_column
-from lakelog.sources.table.settings import IGNORE, TableSettings
+from lakelog.sources.table.settings import TableSettings
 
 
 def add_sources(rules: TopicRules, sources: Sequence[Source], has_tombstone_column: Callable[[], bool]) -> TopicRules:
@@ -57,7 +57,7 @@ def _deletes_absent_keys(source: Source) -> bool:
     if isinstance(source, DirectorySettings):
         return bool(source.sync)
     if isinstance(source, TableSettings):
-        return source.removed_rows != IGNORE
+        return not source.has_events
     return source.KIND != "kafka"
 
 
@@ -66,4 +66,4 @@ def _has_own_deletes(source: Source) -> bool:
         return True
     if isinstance(source, DirectorySettings):
         return bool(source.sync or source.decode)
-    return not isinstance(source, TableSettings) or source.removed_rows != IGNORE
+    return not isinstance(source, TableSettings) or not source.has_events

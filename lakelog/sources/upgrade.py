@@ -16,7 +16,7 @@ from lakelog.sources.files.name_order import ARRIVAL
 from lakelog.sources.files.settings import DirectorySettings
 from lakelog.sources.kafka.settings import KafkaSettings
 from lakelog.sources.table import guesses
-from lakelog.sources.table.settings import DELETE, TableSettings
+from lakelog.sources.table.settings import TableSettings
 
 
 def order_files_by_date(context: TopicContext, source: Source) -> Iterator[str]:
@@ -43,8 +43,7 @@ def forget_guess(context: TopicContext, source: Source) -> Iterator[str]:
     """Describe what a removal of rows does, unless the user chose that."""
     if not isinstance(source, TableSettings) or source.transform is not None:
         return
-    is_guess = guesses.find_origin(source, context.properties) == guesses.GUESSED
-    if source.removed_rows is None or (is_guess and source.removed_rows == DELETE):
+    if source.removed_rows is None or guesses.is_guess(source, context.properties):
         yield (
             f"removed_rows of {source}: delete -> undecided. A removal of rows deletes their keys only if the table's"
             " history shows an UPDATE or a MERGE. Otherwise the load stops, until you choose delete or ignore."

@@ -44,33 +44,25 @@ def pipeline(lake, tmp_path):
     return Pipeline(lake, tmp_path)
 
 
-def test_expired_and_overwritten_rows_stay_in_production_with_one_warning(pipeline):
+def test_expired_and_overwritten_rows_stay_in_production(pipeline):
     pipeline.adopt()
     pipeline.sql("DELETE FROM {source} WHERE id <= 2")
-    (warning,) = pipeline.run()
-    assert re.match("Version 1 .* removed_rows='ignore'.* in lake.adopt", warning)
+    assert pipeline.run() == []
     pipeline.sql("DELETE FROM {source} WHERE id = 3")
     pipeline.sql("INSERT OVERWRITE {source} VALUES (6, 1)")
     assert pipeline.run() == []
     assert pipeline.read_ids() == [1, 2, 3, 4, 5, 6]
 
 
-def test_a_guessed_delete_warns_of_each_removal_until_it_is_confirmed(pipeline, lake):
+def test_removed_rows_are_deletes_if_the_old_job_has_followed_one(pipeline):
     pipeline.sql("DELETE FROM {source} WHERE id = 1")
     pipeline.sql("DELETE FROM {table} WHERE id = 1")
     pipeline.adopt(starting_version=2)
     assert pipeline.source["removed_rows"] == "delete"
     pipeline.sql("DELETE FROM {source} WHERE id = 2")
     pipeline.sql("DELETE FROM {source} WHERE id = 3")
-    _, warning = pipeline.run()
-    assert pipeline.read_ids() == [4, 5]
-    eval(re.search("`(lake.*?)`", warning)[1], {"lake": lake})
-
-    assert "adopt with removed_rows='delete'" in warning
-    pipeline.adopt(starting_version=2, removed_rows="delete")
-    pipeline.sql("DELETE FROM {source} WHERE id = 4")
     assert pipeline.run() == []
-    assert pipeline.read_ids() == [3, 5]
+    assert pipeline.read_ids() == [4, 5]
 
 
 def test_a_comparison_names_the_setting_if_production_follows_a_removal(pipeline, lake):

@@ -4,12 +4,11 @@ See write_release_34cc6455.py for the project's history.
 """
 
 import json
-import re
 from pathlib import Path
 
 import pytest
 
-from lakelog import Lake
+from lakelog import InvalidRequest, Lake
 from lakelog.model.names import quote_literal
 from lakelog.storage.catalog_views import read_mark
 from tests.compatibility.write_release_5fa898eb import NOW
@@ -58,20 +57,16 @@ def test_opens_without_damage(spark, lake):
     assert orders.verify().problems == []
 
 
-def test_guessed_delete_stays_and_warns_of_each_removal_until_it_is_confirmed(spark, lake):
+def test_guessed_delete_stops_at_a_removal_until_it_is_confirmed(spark, lake):
     lake.upgrade()
     configuration = adopt(lake)
     (source,) = configuration["topics"]["orders"]["sources"]
     assert source["removed_rows"] == "delete"
 
     spark.sql(f"DELETE FROM {BRONZE} WHERE id = 2")
-    spark.sql(f"DELETE FROM {BRONZE} WHERE id = 3")
-    first, second = run_orders(lake, configuration)
-    assert re.match("Version 3 .* deleted the keys", first)
-    assert re.match("Version 4 .* deleted the keys .* adopt with removed_rows='delete'", second)
-    assert list_statuses(spark.table(PRODUCTION)) == [(4, "new"), (5, "paid")]
-    revert = re.search("`(lake.*?)`", second)[1]
-    eval(revert, {"lake": lake})
+    with pytest.raises(InvalidRequest, match="Version 3 .* would delete 1 key"):
+        run_orders(lake, configuration)
+    assert list_statuses(spark.table(PRODUCTION)) == ORDERS
 
     spark.sql(f"DELETE FROM {BRONZE} WHERE id = 4")
     spark.sql(f"INSERT INTO {BRONZE} VALUES (6, 'new', TIMESTAMP'2023-03-01')")

@@ -85,12 +85,14 @@ def test_current_rows_under_a_path_are_followed_and_replaced(spark, cli, tmp_pat
     assert "--select '*, CAST(`rev` AS BIGINT) AS `rev`'" in cli("init orders rows --yes").err
     command = "init orders rows --yes --json --select '*, CAST(`rev` AS BIGINT) AS `rev`'"
     created = cli(command)
-    assert 'removed_rows = "delete"' in created.err
+    assert "removed_rows" not in json.loads(created.out)["section"]["sources"][0]
     assert json.loads(created.out)["section"]["sources"][0]["table"] == "./rows"
     assert cli(command).out == created.out
     assert cli(f"{command} --replace").out == created.out
     assert cli("run --all").code == 0
     spark.sql(f"DELETE FROM {table} WHERE rev = '9'")
+    assert "--accept removed_keys:" in cli("run --all").err
+    assert cli(f"{command} --source-option removed_rows=delete").code == 0
     assert cli("run --all").code == 0
     lake = Lake(spark, "./lake")
     assert read_published(lake).collect() == [(2, 10)]

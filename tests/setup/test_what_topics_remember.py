@@ -216,10 +216,10 @@ def test_an_adoption_outlasts_a_replacement(lake, tmp_path):
     )
     pipeline.run()
     assert pipeline.read_ids() == [2, 3, 4, 5]
-    # Nobody has confirmed that a removed row deletes its key, so each removal is reported.
+    # The old job has shown that a removed row deletes its key.
     pipeline.sql("DELETE FROM {source} WHERE id = 2")
     pipeline.sql("DELETE FROM {source} WHERE id = 3")
-    assert len(pipeline.run()) == 2
+    assert pipeline.run() == []
     assert pipeline.read_ids() == [4, 5]
 
 

@@ -112,16 +112,17 @@ class KafkaRecords(RecordSource):
                 request = replace(request, all_columns_expected=False)
         else:
             request = Request(self._decode_in_spark(types, raw, ignore_unknown))
-        for side, reader in self.decoding.readers.items():
-            warnings = reader.list_warnings(self._find_uses(side), self._list_used_fields(types))
-            request = replace(request, warnings={**request.warnings, **dict.fromkeys(warnings, 0)})
         if self.files:
             files = self.files
             hazards = (*request.hazards, *files.hazards)
             request = replace(request, lines=files.lines, hazards=hazards, require_unchanged=files.require_unchanged)
         elif not (self.single_partition or self.partitioned) and self.mirrored is None:
             request = replace(request, combines_partitions="partition" in self._list_columns())
-        return replace(request, offsets=not self.files, mirrored=self.mirrored, omits_nulls=True, partial=self.partial)
+        # Debezium sends every column, so one that its messages lack was renamed or dropped.
+        omits_nulls = self.decoding.forms.get("value") != "debezium"
+        return replace(
+            request, offsets=not self.files, mirrored=self.mirrored, omits_nulls=omits_nulls, partial=self.partial
+        )
 
     def infer_types(self, declared: Types | None = None) -> Types:
         """Derive the key and value types from all valid messages, in one Spark job.
@@ -187,6 +188,16 @@ class KafkaRecords(RecordSource):
             shapes.append(nested)
         return functools.reduce(merge_shapes, shapes, VOID)
 
+    def require_decodable(self, topics: Collection[str], types: Types) -> None:
+        """Apply `WireReader.require_decodable` to the messages of some Kafka topics, for a topic of these types."""
+        for side in self.decoding.readers:
+            subjects = {f"{topic}-{side}" for topic in topics}
+            self._require_decodable(side, [use for use in self._find_uses(side) if use.subject in subjects], types)
+
+    def _require_decodable(self, side: str, uses: Sequence[SchemaUse], types: Types) -> None:
+        referenced = [path[0] for path in self.referenced]
+        self.decoding.readers[side].require_decodable(uses, self._list_used_fields(types), referenced)
+
     def _follows_schemas(self) -> bool:
         return self.decoding.settings.get(USE_LATEST) == "true" and "value" in self.decoding.readers
 
@@ -201,6 +212,8 @@ class KafkaRecords(RecordSource):
             text = F.col(side).cast("string")
             problem = F.lit(None).cast("string")
             if reader := self.decoding.readers.get(side):
+                if types is not None:
+                    self._require_decodable(side, self._find_uses(side), types)
                 read = reader.to_json(rows, side, self._find_uses(side), self._list_used_fields(types))
                 rows = rows.withColumn(f"{side}_wire", read)
                 text = F.col(f"{side}_wire.json")

@@ -9,13 +9,13 @@ from __future__ import annotations
 
 import base64
 import json
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Collection, Mapping
 from dataclasses import replace
 from decimal import Decimal
 from typing import Any
 
 from lakelog.ingest.columns import fold_name
-from lakelog.ingest.messages.debezium.values import DebeziumConverters
+from lakelog.ingest.messages.debezium.values import DECIMAL, DebeziumConverters
 from lakelog.ingest.messages.events import Schema
 from lakelog.ingest.messages.formats.connect import ConnectFormat
 from lakelog.ingest.messages.options import DecodeOptions
@@ -78,16 +78,26 @@ def format_connect_schema(stated: StatedSchema) -> str:
     return format_json(convert(stated.shape, ()))
 
 
-def list_encoded_columns(stated: StatedSchema, columns: Shape, *, is_change: bool) -> list[str]:
-    """List the fields among a topic's ``columns`` that store an encoding, because they are text or plain numbers."""
+def list_encoded_columns(
+    stated: StatedSchema, columns: Shape, referenced: Collection[str] = (), *, is_change: bool
+) -> list[str]:
+    """List the fields that a topic may expect in their encoded form.
+
+    Those are its ``columns`` that are text or plain numbers, and the fields that its mapping has ``referenced``.
+    """
     names = []
+    read = set(map(fold_name, referenced))
     for path, schema in stated.encoded.items():
         in_row = path[1:] if is_change and path[:1] == ("after",) else path
         shape = columns
         for step in in_row:
             shape = {fold_name(name): part for name, part in _list_parts(shape).items()}.get(fold_name(step), VOID)
-        is_decimal = str(_convert_encoding(schema)).startswith("decimal")
-        if schema.get("name") not in READABLE_TYPES and (shape == "string" or (shape in NUMBERS and not is_decimal)):
+        decoded = _convert_encoding(schema)
+        is_decimal = str(decoded).startswith("decimal")
+        # A time of day is a number, and so only its decoded form is text.
+        is_text = shape == "string" and (decoded != "string" or schema.get("name") == DECIMAL)
+        is_read = bool(in_row) and fold_name(in_row[0]) in read
+        if schema.get("name") not in READABLE_TYPES and (is_text or is_read or (shape in NUMBERS and not is_decimal)):
             names.append(".".join(in_row))
     return names
 

@@ -7,11 +7,11 @@ fields, so a descriptor file reads messages of any id.
 from __future__ import annotations
 
 import contextlib
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Collection, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field
 from typing import TYPE_CHECKING
 
-from lakelog.errors import InvalidConfig
+from lakelog.errors import NOTHING_WRITTEN, InvalidConfig
 from lakelog.ingest.messages import (
     avro,
     avro_schemas,
@@ -142,7 +142,7 @@ class WireReader:
 
     With ``truncates``, a registered Protobuf schema's timestamps are cut to microseconds. With ``resolves``, Avro
     records get the fields of the latest schema. The methods' ``columns`` are the topic's; see `avro_schemas.resolve`.
-    ``reads_logical`` is the option ``logical.types``, or None if it is not set.
+    ``reads_logical`` is the option ``logical.types``, or None if it is not set. See `require_decodable`.
     """
 
     form: str
@@ -233,27 +233,35 @@ class WireReader:
                 stated += [protobuf_schemas.describe_schema(reader, head) for head in heads.get(schema_id, [b""])]
             else:
                 stated.append(StatedSchema(reader.form))
-        return combine_schemas(map(logical_types.state_decoded, stated) if self.reads_logical else stated)
+        return combine_schemas(map(logical_types.state_decoded, stated) if self._decodes_logical else stated)
 
-    def list_warnings(self, uses: Sequence[SchemaUse], columns: Shape) -> list[str]:
-        """Warn of the fields of a batch whose stored values are not those that the producer meant."""
-        schemas = self._load(uses, columns)
-        warnings = []
-        if self.reads_logical is None:
-            stated = combine_schemas(schemas.describe_connect_schemas().values())
-            if names := logical_types.list_encoded_columns(stated, columns, is_change=self.form == "debezium"):
-                warnings.append(
-                    f"The topic stores {', '.join(names)} as Kafka Connect encodes them: decimals and bytes in base64,"
-                    " and dates and times as numbers. To store their values, repeat init with"
-                    f" {spell_option('replace')}, or load a new topic with the decode option {READ_LOGICAL_TYPES}=true."
-                    " To keep them as they are, set that option to false."
-                )
-        return warnings
+    def require_decodable(self, uses: Sequence[SchemaUse], columns: Shape, referenced: Collection[str] = ()) -> None:
+        """Raise `InvalidConfig` if ``logical.types`` is not set, and the topic may hold or expect encoded values.
+
+        Decoding would mix both forms in one column, and give a key a second row.
+        """
+        if self.reads_logical is not None:
+            return
+        stated = combine_schemas(self._load(uses, columns).describe_connect_schemas().values())
+        if names := logical_types.list_encoded_columns(stated, columns, referenced, is_change=self.form == "debezium"):
+            raise InvalidConfig(
+                f"Kafka Connect encodes {', '.join(names)}: decimals and bytes in base64, and dates and times as"
+                " numbers. The topic's types or its mapping may rely on that form.",
+                effect=NOTHING_WRITTEN,
+                fix=f"To keep the encoded values, set the decode option {READ_LOGICAL_TYPES}=false. If the topic has"
+                " none, set it to true. To convert a topic that has some, repeat init with"
+                f" {spell_option('replace')}.",
+                setting=READ_LOGICAL_TYPES,
+            )
+
+    @property
+    def _decodes_logical(self) -> bool:
+        return self.reads_logical is not False
 
     def _add_logical_readers(self, schemas: BatchSchemas) -> dict[str, Reader | LogicalReader]:
         """Return the readers of a batch, with a `LogicalReader` for each schema of rows that needs one."""
         readers: dict[str, Reader | LogicalReader] = dict(schemas.readers)
-        if self.reads_logical and self.form != "debezium":
+        if self._decodes_logical and self.form != "debezium":
             for schema_id, stated in schemas.describe_connect_schemas().items():
                 if stated.encoded:
                     readers[schema_id] = LogicalReader(
@@ -263,7 +271,7 @@ class WireReader:
 
     def _build_prefixes(self, schemas: BatchSchemas) -> dict[str, str]:
         """Return, by schema id, the text that puts its Connect schema before the JSON of a change event."""
-        if not self.reads_logical or self.form != "debezium":
+        if not self._decodes_logical or self.form != "debezium":
             return {}
         return {
             schema_id: f'{{"schema":{logical_types.format_connect_schema(stated)},"payload":'

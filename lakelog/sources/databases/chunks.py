@@ -10,7 +10,7 @@ from lakelog.ingest.messages import routing
 from lakelog.ingest.messages.kafka import KafkaRecords
 from lakelog.ingest.messages.options import DecodeOptions
 from lakelog.ingest.messages.spark_decoder import ship_decoder
-from lakelog.model.records import HEADERS, build_schema
+from lakelog.model.records import HEADERS, Types, build_schema
 from lakelog.model.spark_functions import F
 from lakelog.storage import frames, tables
 from lakelog.storage.workarounds.arrow_schemas import to_arrow_schema
@@ -65,6 +65,10 @@ class Chunk:
         self.types: list[Row] = [row for row in found if row["types"] is not None]
         self.groups: list[Row] = [row for row in found if row["types"] is None and row["origin"] is not None]
         self.unreadable: list[Row] = [row for row in found if row["problem"] is not None]
+
+    def require_decodable(self, origin: str, types: Types) -> None:
+        """Raise `InvalidConfig` if a table's topic may have the encoded form of values that the chunk has decoded."""
+        self._messages.require_decodable({group["topic"] for group in self.groups if group["origin"] == origin}, types)
 
     def select(self, spark: SparkSession, condition: Column, count: int, settings: dict[str, str]) -> KafkaRecords:
         """Return about ``count`` messages that meet a condition, to be decoded with these further options."""

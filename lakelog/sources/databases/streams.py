@@ -225,6 +225,7 @@ class StreamReader(DatabaseReader):
         settings |= {"table": str(load.table)} if facts.get("shared") else {}
         count = sum(group["messages"] for group in self._chunk.groups if group["origin"] == load.origin)
         mapping = RowMapping.of(where=self.database.resolve(load.table).get("where"))
+        self._chunk.require_decodable(load.origin, topic.types)
         records = self._chunk.select(topic.spark, share.condition, count, settings)
         try:
             result = try_append(topic, records, share.token, share.epoch, **mapping.arguments())

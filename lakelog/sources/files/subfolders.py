@@ -102,7 +102,8 @@ class _KnownFiles:
         # A name without a number, or one that the sender reuses, does not tell a copy from a new delivery.
         self._reused = {entry.name for entry in history if entry.revision}
         self._sizes: dict[str, set[int]] = {}
-        for item in (*history, *new):
+        known: list[LedgerEntry | File] = [*history, *new]
+        for item in known:
             self._sizes.setdefault(strip_codec(item.name), set()).add(item.size)
         self._digests = {entry.content for entry in history}
         self._digests |= {entry.unpacked.digest for entry in history if entry.unpacked}

@@ -76,6 +76,12 @@ class RemovedKeys:
         pairs = _pair_with_keys(removed, self.types, self.mapping)
         return pairs.join(self._dropped.hint_join(gone), KEY, "left_semi").select(f"{ROW}.*")
 
+    def find_deleted(self) -> Affected:
+        """Find the keys of the `tombstones`."""
+        if self.tombstones is None:
+            return Affected()
+        return find_affected(_parse(self.tombstones, self.types, self.mapping).select("key"))
+
     def find_outdated(self, context: TopicContext) -> Affected:
         """Find the keys whose row in the topic is a removed row, and for which the table still has other rows.
 

@@ -110,10 +110,9 @@ class VersionFacts(Facts):
     def has_dropped_keys(self, span: Span) -> bool:
         return self.find_tombstones(span) is not None
 
-    def has_deleted_keys(self, span: Span) -> bool:
-        tombstones = self.find_tombstones(span)
-        with translate_mapping_errors(self._source.mapping):
-            return tombstones is not None and not tombstones.isEmpty()
+    def find_deleted_keys(self, span: Span) -> Affected:
+        with translate_missing_files(self._source.ref), translate_mapping_errors(self._source.mapping):
+            return self._find_removed_keys(span).find_deleted()
 
     def count_deleted_keys(self, span: Span) -> int:
         with translate_missing_files(self._source.ref):

@@ -1,32 +1,19 @@
-"""Remember whether ``removed_rows`` was guessed, and decide which removals still call for a warning.
+"""Tell a ``removed_rows = "delete"`` that a setup of format 1 or 2 guessed from one that the user chose.
 
-The configuration looks the same whoever chose the value, so a setup records that in a property of the log. The
-warnings that were given are part of the source's position, and are therefore committed together with their version.
-
-| Value | A run warns |
-|---|---|
-| A guessed ``ignore`` | At the first removal |
-| An ``ignore`` that no setup has recorded | At the first update or overwrite of a table whose keys do not repeat |
-| A ``delete`` that is not confirmed | At the first deleted keys, and each time if ``adopt`` may have chosen it |
-| Any ``delete`` | If a removal deletes keys while other keys repeat |
+The configuration looks the same whoever chose the value, so a setup records that in a property of the log.
 """
 
 from __future__ import annotations
 
 import hashlib
-from collections.abc import Collection, Mapping
+from collections.abc import Mapping
 
 from lakelog.model.topic_properties import ADOPTED_TABLE, REMOVED_ROWS, TAKEOVER
-from lakelog.sources.table.settings import IGNORE, TableSettings
+from lakelog.sources.table.settings import DELETE, TableSettings
 
-# Who chose the value. That is unknown for a topic of an earlier release, and for one that no setup created.
+# Who chose the value. That is unknown for a topic that no setup created, and for some of format 1 or 2.
 GUESSED = "guessed"
 CONFIRMED = "confirmed"
-
-# What a source can warn of.
-DELETED_KEYS = "deleted"
-KEPT_KEYS = "kept"
-REWRITTEN_ROWS = "rewritten"
 
 
 def _name_property(source: TableSettings) -> str:
@@ -48,21 +35,11 @@ def find_origin(source: TableSettings, properties: Mapping[str, str]) -> str | N
     return origin if value == source.removed_rows else CONFIRMED
 
 
-def needs_confirmation(source: TableSettings, properties: Mapping[str, str]) -> bool:
-    """Return whether a value that the user may not have chosen deletes rows of an adopted table."""
-    origin = find_origin(source, properties)
-    if TAKEOVER not in properties or source.removed_rows == IGNORE or origin == CONFIRMED:
+def is_guess(source: TableSettings, properties: Mapping[str, str]) -> bool:
+    """Return whether the source has a ``delete`` that the user may not have chosen, and so does not count."""
+    # With a transform, no setup has chosen ``delete`` by itself.
+    if source.removed_rows != DELETE or source.transform is not None:
         return False
-    return origin == GUESSED or source.removed_rows is None or ADOPTED_TABLE in properties
-
-
-def find_due_warning(source: TableSettings, properties: Mapping[str, str], warned: Collection[str]) -> str | None:
-    """Return what the source has to warn of when it next happens, given what it has ``warned`` of."""
     origin = find_origin(source, properties)
-    # With a transform, no setup chooses ``delete`` by itself.
-    if origin == CONFIRMED or source.transform is not None:
-        return None
-    due = DELETED_KEYS
-    if source.removed_rows == IGNORE:
-        due = KEPT_KEYS if origin == GUESSED else REWRITTEN_ROWS
-    return due if due not in warned or needs_confirmation(source, properties) else None
+    is_adopted = TAKEOVER in properties and ADOPTED_TABLE in properties
+    return origin == GUESSED or (origin is None and is_adopted)

@@ -8,21 +8,22 @@ from typing import TYPE_CHECKING
 
 from lakelog.errors import LakelogError
 from lakelog.model.acceptance import bind_input
-from lakelog.model.hazards import Hazard, apply_policy
-from lakelog.model.input_settings import RESTORED_SOURCE
+from lakelog.model.hazards import allow_hint, apply_policy
+from lakelog.model.input_settings import REMOVED_KEYS
 from lakelog.model.mapping import RowMapping
 from lakelog.model.results import Appended, Taken, TakenBatch
 from lakelog.sources.append import try_append, try_record
 from lakelog.sources.files import bad_files
 from lakelog.sources.files.batches import split_batch
 from lakelog.sources.protocol import ProgressCallback, build_batch, ignore_progress
+from lakelog.sources.table import guesses, removals
 from lakelog.sources.table.commits import are_due_to_pass
 from lakelog.sources.table.facts import VersionFacts
 from lakelog.sources.table.planning.plan import Plan, Rows
 from lakelog.sources.table.planning.restores import Restore, may_leave_changes
-from lakelog.sources.table.position import find_position, report_versions
+from lakelog.sources.table.position import TablePosition, find_position, report_versions
 from lakelog.sources.table.reading import Records, VersionReader
-from lakelog.sources.table.restores import explain_restore, find_restores
+from lakelog.sources.table.restores import explain_restore, find_restores, prefer_revert
 from lakelog.sources.table.settings import TableSettings
 from lakelog.sources.table.sharing import build_token, group_versions, name_versions
 from lakelog.storage.lost_executors import repeat_if_lost
@@ -53,6 +54,25 @@ def ingest(topic: Topic, source: TableSettings, *, on_progress: ProgressCallback
     return report_versions(topic.name, source, done, loader.consumed)
 
 
+def _settle_removals(
+    topic: Topic, source: TableSettings, position: TablePosition
+) -> tuple[TableSettings, TablePosition]:
+    """Give a source without ``removed_rows`` the value that the table's signs settle, if rows may have left it."""
+    pending = [position.commits[version] for version in position.rewrites if position.commits[version].may_remove_rows]
+    before = pending[0].version - 1 if pending else position.former_version
+    if source.removed_rows is not None or before is None:
+        return source, position
+    facts = VersionFacts(topic, source, position, before)
+    signs = removals.find_signs(
+        source,
+        position.signs,
+        pending,
+        read_history=lambda: facts.read_history().values(),
+        has_repeated_keys=lambda: facts.has_repeated_keys(before),
+    )
+    return replace(source, removed_rows=removals.weigh_signs(source, signs)), replace(position, signs=signs)
+
+
 class _Loader:
     """Appends the versions after one position, and adds each batch to ``done``.
 
@@ -63,13 +83,19 @@ class _Loader:
         self, topic: Topic, source: TableSettings, done: list[TakenBatch], on_progress: ProgressCallback
     ) -> None:
         self._topic = topic
-        self._source = source
         self._done = done
         self._on_progress = on_progress
-        self._position = find_position(topic, source)
-        self._reader = VersionReader(topic, source, self._position)
-        self._restores = find_restores(topic, source, self._position)
-        self._warned = set(self._position.warned)
+        is_guess = guesses.is_guess(source, topic._context.properties)
+        stated = replace(source, removed_rows=None) if is_guess else source
+        self._source, self._position = _settle_removals(topic, stated, find_position(topic, stated))
+        confirmation = allow_hint(topic, REMOVED_KEYS) if is_guess else ""
+        self._reader = VersionReader(topic, self._source, self._position, confirmation)
+        restores = find_restores(topic, self._source, self._position)
+        self._incomplete = [restore.version for restore in restores.values() if self._may_leave_changes(restore)]
+        self._restores = {
+            version: prefer_revert(topic, self._source, restore) if version in self._incomplete else restore
+            for version, restore in restores.items()
+        }
         self.consumed = self._position.taken
 
     def load_pending(self) -> bool:
@@ -102,45 +128,29 @@ class _Loader:
 
     def _load_together(self, versions: Sequence[int]) -> bool:
         def load(is_repeat: bool) -> tuple[Plan, Appended | None]:
-            with self._reader.open(versions, warned=self._warned, restore=self._restores.get(versions[0])) as records:
-                return records.plan, self._commit(records, self._explain_restores(versions[0], records.plan))
+            with self._reader.open(versions, restore=self._restores.get(versions[0])) as records:
+                return records.plan, self._commit(records)
 
         # The planner keeps the removed keys in checkpoints, which the append cannot compute again.
         plan, result = repeat_if_lost(self._topic.name, load)
         if result is None:
             return False
         last = plan.versions[-1]
-        warnings = [*plan.warnings, *self._explain_restores(versions[0], plan)]
-        result = replace(result, warnings={**result.warnings, **dict.fromkeys(warnings, 0)})
+        result = replace(result, warnings={**result.warnings, **dict.fromkeys(plan.warnings, 0)})
         self._done.append(build_batch([f"version {version}" for version in plan.versions], result))
         self._on_progress(self._position.versions.index(last) + 1, len(self._position.versions))
         return True
 
-    def _explain_restores(self, first: int, plan: Plan) -> list[str]:
-        """Describe the loads that stay in effect, although a RESTORE among a plan's versions takes them back."""
-        sentences = []
-        for restore in self._restores.values():
-            if first <= restore.version <= plan.versions[-1] and self._may_leave_changes(restore):
-                sentences += explain_restore(self._topic, self._source, restore)
-        return sentences
-
-    def _describe_restores(self, sentences: Sequence[str], plan: Plan) -> list[Hazard]:
-        if not sentences or not plan.has_tombstones:
-            return [Hazard(text, kind=RESTORED_SOURCE) for text in sentences]
-        # The tombstones of the RESTORE would outrank corrected rows, so the revert has to follow, and include them.
-        problem = f"{self._source} was restored, but the topic would keep the changes of the versions taken back."
-        fix = "Accept this load, and then run the revert command that it prints."
-        return [Hazard(problem, kind=RESTORED_SOURCE, fix=fix)]
-
-    def _commit(self, records: Records, restores: Sequence[str]) -> Appended | None:
+    def _commit(self, records: Records) -> Appended | None:
         source = self._source
         plan = records.plan
-        warned = self._warned | {plan.warns_of} if plan.warns_of else self._warned
-        token = build_token(source, self._position, self.consumed, plan.versions, warned=warned)
+        token = build_token(source, self._position, self.consumed, plan.versions)
+        hazards = list(plan.hazards)
+        for version in self._incomplete:
+            if (self.consumed or 0) < version <= plan.versions[-1]:
+                hazards += explain_restore(self._topic, source, self._restores[version])
         with bind_input(lambda: token.binding):
-            # If it passes, the advice is repeated afterwards, and may then also name the RESTORE itself.
-            apply_policy(self._topic, dict.fromkeys(self._describe_restores(restores, plan), 0))
-            notices = apply_policy(self._topic, dict.fromkeys(plan.hazards, 0))
+            notices = apply_policy(self._topic, dict.fromkeys(hazards, 0))
         if records.rows is None:
             result = try_record(self._topic, replace(token, parts=()), self._position.epoch)
         elif records.is_final:
@@ -159,7 +169,6 @@ class _Loader:
         if result is None:
             return None
         self.consumed = plan.versions[-1]
-        self._warned = warned
         return replace(result, warnings={**result.warnings, **notices})
 
     def _may_leave_changes(self, restore: Restore) -> bool:

@@ -98,7 +98,7 @@ def _cast_like(keys: DataFrame, target: DataFrame) -> DataFrame:
 
 def explain_removed_keys(topic: Topic, source: TableSettings, table: TableRef, differences: DataFrame) -> list[str]:
     """Return a warning if the table treats keys that left the source differently than ``removed_rows`` does."""
-    keeps_keys = source.removed_rows == IGNORE
+    keeps_keys = source.has_events
     if keeps_keys:
         suspects = differences.filter("difference = 'extra'")
     else:

@@ -19,9 +19,8 @@ from lakelog.model.topic_properties import TABLE_STARTS
 from lakelog.sources.moved import require_unmoved
 from lakelog.sources.protocol import build_result
 from lakelog.sources.table.commits import Commit, Kind, classify_commits, needs_load
-from lakelog.sources.table.guesses import KEPT_KEYS, find_due_warning
 from lakelog.sources.table.lineage import EXTRA_HISTORY, find_earlier_read, get_table_id, is_same_table
-from lakelog.sources.table.settings import IGNORE, TableSettings
+from lakelog.sources.table.settings import TableSettings
 from lakelog.sources.table.staging import Start, must_go_back
 from lakelog.storage import tables
 from lakelog.storage.session_conf import run_foreign_query
@@ -45,7 +44,7 @@ class TablePosition:
         rewrites: A description of each of those versions that is not known to be a plain append.
         commits: The commits after ``taken`` by version, or before the first load those from the one that it reads.
         detail: The result of ``DESCRIBE DETAIL``.
-        warned: What the source has warned of so far. See `guesses`.
+        signs: What tells whether the table has events or current rows. See `removals`.
         former_version: Before the first load, the last version that was read under a former name of the source.
         skipped: The versions that were reverted in the topic that this one has replaced. See `reverted`.
         unique_versions: The versions in which this read has found that no key repeats. It grows with the read.
@@ -58,7 +57,7 @@ class TablePosition:
     rewrites: dict[int, str]
     commits: Mapping[int, Commit] = field(default_factory=dict)
     detail: Mapping[str, Any] = field(default_factory=dict)
-    warned: Collection[str] = ()
+    signs: Collection[str] = ()
     former_version: int | None = None
     skipped: Collection[int] = ()
     unique_versions: set[int] = field(default_factory=set, compare=False)
@@ -105,11 +104,10 @@ def find_position(topic: Topic, source: TableSettings) -> TablePosition:
         )
     places = read_skipped(topic._context.properties, source.identity).values()
     skipped = {place["version"] for place in places if place["table"] == identity}
-    position = TablePosition(
-        identity, None, [], end.epoch, {}, detail=detail, warned=_get_warned(last), skipped=skipped
-    )
+    signs = () if last is None else TableVersion.of(last).signs
+    position = TablePosition(identity, None, [], end.epoch, {}, detail=detail, signs=signs, skipped=skipped)
     consumed = find_consumed_version(source, last)
-    if consumed is None and skipped and source.removed_rows != IGNORE:
+    if consumed is None and skipped and not source.has_events:
         before = min(skipped) - 1
         commits = read_later_commits(topic, source, before - 1, detail["location"])
         return replace(position, versions=[before], commits=commits)
@@ -126,7 +124,7 @@ def find_position(topic: Topic, source: TableSettings) -> TablePosition:
     commits = read_later_commits(topic, source, consumed, detail["location"])
     if source.pinned is not None:
         commits = {version: commit for version, commit in commits.items() if version <= source.pinned}
-    versions = select_pending(topic, source, last, commits.values())
+    versions = select_pending(source, commits.values())
     rewrites = {
         version: describe_commit(commits[version].row)
         for version in versions
@@ -138,7 +136,7 @@ def find_position(topic: Topic, source: TableSettings) -> TablePosition:
 def find_start(properties: Mapping[str, str], source: TableSettings) -> Start | None:
     """Return the version that a staging table had when the topic replaced another."""
     stored = TABLE_STARTS.read(properties).get(source.identity)
-    return Start(**stored) if stored and source.removed_rows == IGNORE else None
+    return Start(**stored) if stored and source.has_events else None
 
 
 def _read_from_start(topic: Topic, source: TableSettings, location: str) -> dict[int, Commit]:
@@ -180,19 +178,9 @@ def read_later_commits(topic: Topic, source: TableSettings, consumed: int, locat
     return classify_commits(topic.spark, source.ref, [commits[version] for version in wanted], location)
 
 
-def select_pending(
-    topic: Topic, source: TableSettings, last: LedgerEntry | None, commits: Collection[Commit]
-) -> list[int]:
-    """Select the versions that may have records, and the first ignored removal if a warning is due for it."""
-    versions = {commit.version for commit in commits if needs_load(source, commit)}
-    removals = [commit.version for commit in commits if commit.kind is Kind.REMOVAL]
-    if removals and find_due_warning(source, topic._context.properties, _get_warned(last)) == KEPT_KEYS:
-        versions.add(min(removals))
-    return sorted(versions)
-
-
-def _get_warned(entry: LedgerEntry | None) -> Collection[str]:
-    return () if entry is None else TableVersion.of(entry).warned
+def select_pending(source: TableSettings, commits: Collection[Commit]) -> list[int]:
+    """Select the versions that may have records."""
+    return sorted(commit.version for commit in commits if needs_load(source, commit))
 
 
 def advise_reload() -> str:

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import contextlib
 import functools
-from collections.abc import Collection, Iterator, Sequence
+from collections.abc import Iterator, Sequence
 from dataclasses import dataclass
 from typing import TYPE_CHECKING, Any, NamedTuple
 
@@ -55,9 +55,10 @@ class VersionReader:
     topic: Topic
     source: TableSettings
     position: TablePosition
+    confirmation: str = ""
 
     @contextlib.contextmanager
-    def open(self, versions: Sequence[int], *, warned: Collection[str], restore: Restore | None) -> Iterator[Records]:
+    def open(self, versions: Sequence[int], *, restore: Restore | None) -> Iterator[Records]:
         """Yield the records of consecutive appends, or of one other version, to a block that appends them.
 
         See `VersionPlanner` for the arguments.
@@ -68,12 +69,11 @@ class VersionReader:
         facts = VersionFacts(self.topic, self.source, self.position, versions[0])
         planner = VersionPlanner(
             topic=self.topic.name,
-            properties=self.topic._context.properties,
             source=self.source,
             position=self.position,
             versions=versions,
             facts=facts,
-            warned=warned,
+            confirmation=self.confirmation,
             restore=restore,
             keeps_history=_needs_each_version(self.topic.config),
             is_trial=is_on_trial(self.topic.log, self.topic._context.properties),

@@ -23,11 +23,12 @@ from lakelog.sources.remainder import Remainder
 from lakelog.sources.table.actions import list_added_files
 from lakelog.sources.table.commits import Commit, Kind, classify_commits, needs_load, read_commits
 from lakelog.sources.table.deliveries import describe_table, describe_versions, read_by_version
+from lakelog.sources.table.guesses import is_guess
 from lakelog.sources.table.lineage import EXTRA_HISTORY, is_same_table
 from lakelog.sources.table.position import find_consumed_version, find_position, find_start, read_last_entry
 from lakelog.sources.table.restores import list_loaded_versions
 from lakelog.sources.table.reverted import drop_reverted_events, list_reverted_versions
-from lakelog.sources.table.settings import IGNORE, TableSettings
+from lakelog.sources.table.settings import DELETE, TableSettings
 from lakelog.sources.table.staging import Handover, plan_handover
 from lakelog.sources.table.versions import compare_files, read_feed
 from lakelog.storage import change_feed, history, tables
@@ -44,7 +45,8 @@ RECENT_COMMITS = 20
 
 def find_table_remainder(topic: Topic, source: TableSettings) -> Remainder:
     """Offer the table's rows. Only a table of events, or a transform, can lose a row without deleting its key."""
-    skipped, warnings = list_reverted_versions(topic, source, read_skipped(topic._context.properties, source.identity))
+    properties = topic._context.properties
+    skipped, warnings = list_reverted_versions(topic, source, read_skipped(properties, source.identity))
     handover = Handover()
     if source.starting_version is not None:
         if _can_repeat_from(topic, source, source.starting_version):
@@ -53,10 +55,11 @@ def find_table_remainder(topic: Topic, source: TableSettings) -> Remainder:
             f"{source} may no longer have all versions from {source.starting_version} on, which would stop the next"
             f" run. To load its current rows instead, remove {locate_source_option('starting_version')}."
         )
-    elif source.removed_rows == IGNORE:
+    elif source.has_events:
         handover = _plan_handover(topic, source, skipped)
+    deletes_keys = source.removed_rows == DELETE and not is_guess(source, properties)
     return Remainder(
-        has_all_rows=source.removed_rows != IGNORE and source.transform is None,
+        has_all_rows=deletes_keys and source.transform is None,
         read_records=lambda: read_records(topic, source, {place["version"] for place in skipped.values()}),
         warnings=[*warnings, *handover.warnings],
         skipped=skipped,
@@ -104,7 +107,7 @@ def read_records(topic: Topic, source: TableSettings, skipped: Collection[int] =
 
 def read_continued_records(topic: Topic, source: TableSettings, commits: Mapping[int, Commit]) -> DataFrame:
     """Do the same for a topic that has taken over from another job, whose function has never seen the whole table."""
-    if source.transform is None or source.removed_rows != IGNORE:
+    if source.transform is None or not source.has_events:
         return read_records(topic, source)
     rows = read_by_version(topic.spark, source, commits, max(commits))
     describe = describe_versions(topic.name, source, commits, max(commits))
@@ -156,7 +159,7 @@ def _select_trimmed(
     source: TableSettings, entries: Sequence[LedgerRow], commits: Mapping[int, Commit]
 ) -> list[LedgerRow]:
     """Without a position, a load reads the table as it is now. Select the loads whose events may be trimmed."""
-    if source.removed_rows != IGNORE:
+    if not source.has_events:
         return []
     removals = [version for version, commit in commits.items() if commit.may_remove_rows]
     last_removal = max(removals, default=min(commits) - 1)

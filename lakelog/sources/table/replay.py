@@ -20,7 +20,7 @@ from lakelog.sources.replay import ONLY_PARTITION, Part, Position, Replay
 from lakelog.sources.table.commits import Kind, read_commits
 from lakelog.sources.table.deliveries import describe_versions, read_by_version
 from lakelog.sources.table.position import NO_VERSION, read_last_entry
-from lakelog.sources.table.settings import IGNORE, TableSettings
+from lakelog.sources.table.settings import TableSettings
 from lakelog.storage import tables
 from lakelog.storage.session_conf import run_foreign_query
 
@@ -90,8 +90,7 @@ class TableReplay(Replay):
 
     def has_removals(self, first: int, before: Position) -> bool:
         """Return whether a version may have removed rows, and that would delete their keys."""
-        source = self._source
-        if source.removed_rows == IGNORE or (source.removed_rows is None and source.mapping.delete_when):
+        if self._source.has_events:
             return False
         return any(
             first <= version < before[ONLY_PARTITION] and commit.may_remove_rows

@@ -4,12 +4,15 @@ from __future__ import annotations
 
 import functools
 from collections.abc import Mapping
+from dataclasses import replace
 from typing import TYPE_CHECKING
 
 from lakelog.errors import NotFound
 from lakelog.log.loads import Appends
 from lakelog.log.source_positions import TableVersion
 from lakelog.metadata.adoption import Takeover
+from lakelog.model.hazards import Hazard
+from lakelog.model.input_settings import RESTORED_SOURCE
 from lakelog.model.loads import SHORT_ID_LENGTH
 from lakelog.model.names import parse_table_version
 from lakelog.model.spark_functions import F
@@ -21,7 +24,7 @@ from lakelog.sources.table.planning.restores import (
     describe_unknown_target,
     plan_restore,
 )
-from lakelog.sources.table.position import NO_VERSION, TablePosition
+from lakelog.sources.table.position import NO_VERSION, TablePosition, find_consumed_version
 from lakelog.sources.table.settings import TableSettings
 from lakelog.sources.table.versions import compare_files, resolve_kind
 from lakelog.storage import change_feed, history, tables
@@ -103,8 +106,21 @@ def find_first_read(appends: Appends, source: TableSettings) -> int:
     return next((TableVersion.of(entry).version for entry in entries if entry.name == str(NO_VERSION)), NO_VERSION)
 
 
-def explain_restore(topic: Topic, source: TableSettings, restore: Restore) -> list[str]:
-    """Return the warning about the loads that a RESTORE, which has just been read, left in effect."""
+def prefer_revert(topic: Topic, source: TableSettings, restore: Restore) -> Restore:
+    """Leave a RESTORE unread if reverting the versions that it took back gives its state, which its records may not."""
+    appends = Appends(topic.log)
+    start = find_consumed_version(source, None) or find_first_read(appends, source)
+    can_revert = restore.target is not None and not restore.is_nested and start <= restore.target
+    return replace(restore, only_takes_back=True) if can_revert and not source.has_events else restore
+
+
+def explain_restore(topic: Topic, source: TableSettings, restore: Restore) -> list[Hazard]:
+    """Return a hazard if a RESTORE would leave loads in effect that it took back."""
+    texts = _describe_remaining(topic, source, restore)
+    return [Hazard(text, kind=RESTORED_SOURCE, fix="Then run again.") for text in texts]
+
+
+def _describe_remaining(topic: Topic, source: TableSettings, restore: Restore) -> list[str]:
     if restore.target is None:
         return [describe_unknown_target(topic.name, source, restore)]
     appends = Appends(topic.log)

@@ -21,7 +21,7 @@ from lakelog.sources.table.changes import select_new_rows
 from lakelog.sources.table.commits import Kind
 from lakelog.sources.table.position import TablePosition, find_position, read_later_commits
 from lakelog.sources.table.restores import find_first_read, list_loaded_versions
-from lakelog.sources.table.settings import IGNORE, TableSettings
+from lakelog.sources.table.settings import TableSettings
 from lakelog.sources.table.versions import align_columns, compare_files, compare_rows, read_feed, subtract_rows
 from lakelog.storage import change_feed, history, tables
 from lakelog.storage.change_feed import Changes
@@ -84,7 +84,7 @@ def select_separable(
 def _require_separable(topic: Topic, source: TableSettings, position: TablePosition) -> None:
     """Read what the replacement will need, and raise an error that says what is missing."""
     spark = topic.spark
-    if source.removed_rows == IGNORE:
+    if source.has_events:
         rows = tables.read(spark, source.ref)
         _read_reverted_events(topic, source, position, rows).count()
         return
@@ -113,7 +113,7 @@ def drop_reverted_events(
     Raises:
         NotFound: Those events can no longer be told from the others.
     """
-    if source.removed_rows != IGNORE or not position.skipped:
+    if not source.has_events or not position.skipped:
         return rows
     with change_feed.translate_missing_files(source.ref):
         return subtract_rows(rows, _read_reverted_events(topic, source, position, rows, version))

@@ -26,10 +26,11 @@ from lakelog.model.transform import Deliveries
 from lakelog.model.widening import build_struct
 from lakelog.publishing.state import read_table_state
 from lakelog.sources.sample import Additions, Chosen, Sample, Sampler, collect_rows
+from lakelog.sources.table import removals
 from lakelog.sources.table.commits import read_commits
 from lakelog.sources.table.deliveries import describe_table, describe_versions, read_by_version
 from lakelog.sources.table.old_job import choose_for_adoption
-from lakelog.sources.table.removals import choose_removed_rows, spell_choice
+from lakelog.sources.table.removals import spell_choice
 from lakelog.sources.table.settings import DELETE, IGNORE, TableSettings
 from lakelog.storage import frames, history, tables
 
@@ -74,7 +75,7 @@ class TableSampler(Sampler[TableSettings]):
         """Open the table as one delivery if the first load will. Otherwise each version of its events is one."""
         spark = self.start_spark()
         source = self.source
-        if source.removed_rows == IGNORE and (is_adopted or source.starting_version is not None):
+        if source.has_events and (is_adopted or source.starting_version is not None):
             commits = read_commits(spark, source.ref)
             rows = _open_rows(read_by_version(spark, source, commits, max(commits)))
             describe = describe_versions(self.topic, source, commits, max(commits))
@@ -84,7 +85,7 @@ class TableSampler(Sampler[TableSettings]):
         return {str(source): source.deliver(self.topic, rows, describe)}
 
     def declare(self, sample: Sample | DerivedTopic, chosen: Chosen) -> Additions:
-        """Choose what the removal of a row means. Cost: a scan of the table's key columns."""
+        """Declare what a removed row means, if there is evidence. Cost: a scan of the table's key columns."""
         given = self.source.removed_rows
         if self.source.transform is not None and "removed_rows" not in chosen.source_table:
             note = (
@@ -94,25 +95,38 @@ class TableSampler(Sampler[TableSettings]):
             return Additions(source={"removed_rows": IGNORE}, notes=[note])
         if given == IGNORE:
             return Additions()
-        choice = choose_removed_rows(self.start_spark(), self.source, has_repeated_keys=self._repeats(chosen.keys))
-        if given is None:
-            if choice.value == DELETE and chosen.adopted_table is not None:
-                choice = choose_for_adoption(
-                    self.start_spark(),
-                    self.source,
-                    chosen.adopted_table,
-                    keys=chosen.keys,
-                    read_keys=lambda version: self._read_keys(chosen.keys, version),
-                )
-            other = _locate_choice(DELETE if choice.value == IGNORE else IGNORE)
-            return Additions(
-                source={"removed_rows": choice.value}, notes=[f"{choice.reason} If that is wrong, set {other}."]
+        signs = {removals.REPEATED} if self._repeats(chosen.keys) else set()
+        if removals.has_updates(read_commits(self.start_spark(), self.source.ref).values()):
+            signs.add(removals.UPDATED)
+        has_events = removals.weigh_signs(self.source, signs) == IGNORE
+        if given is not None:
+            doubt = (
+                f"{self.source} looks like a table of events, but with {spell_source_option('removed_rows', DELETE)},"
+                f" trimming it deletes keys. To keep them, set {_locate_choice(IGNORE)}."
             )
-        doubt = (
-            f"{self.source} looks like a table of events, but with {spell_source_option('removed_rows', DELETE)},"
-            f" trimming it deletes keys. To keep them, set {_locate_choice(IGNORE)}."
+            return Additions(warnings=[doubt] if has_events else [])
+        # Trimming can remove the repeated keys, so that sign is stored. A run can see the others for itself.
+        if has_events and (removals.REPEATED in signs or chosen.adopted_table is not None):
+            sign = "repeated keys" if removals.REPEATED in signs else "a way to mark deletes"
+            choice = removals.Choice(
+                IGNORE,
+                f"{self.source} has {sign}, so it is a table of events: removing rows from it deletes no key"
+                f" ({spell_source_option('removed_rows', IGNORE)}).",
+            )
+        elif chosen.adopted_table is not None:
+            choice = choose_for_adoption(
+                self.start_spark(),
+                self.source,
+                chosen.adopted_table,
+                keys=chosen.keys,
+                read_keys=lambda version: self._read_keys(chosen.keys, version),
+            )
+        else:
+            return Additions(notes=[] if removals.weigh_signs(self.source, signs) else [_describe_open(self.source)])
+        other = _locate_choice(DELETE if choice.value == IGNORE else IGNORE)
+        return Additions(
+            source={"removed_rows": choice.value}, notes=[f"{choice.reason} If that is wrong, set {other}."]
         )
-        return Additions(warnings=[] if given == choice.value else [doubt])
 
     def rehearse(self, sample: Sample | DerivedTopic, section: Mapping[str, Any]) -> Sequence[str]:
         """Check that the table's columns convert to the topic's types. Reads no row."""
@@ -125,9 +139,7 @@ class TableSampler(Sampler[TableSettings]):
             if self.source.mapping.transforms:
                 opened = apply_mapping(opened, self.source.mapping, types, raw=False, ignore_unknown=True)
             parse_with_drift(opened, types, "ignore", raw=False)
-        mapping = self.source.mapping
-        has_events = mapping.delete_when or mapping.preset or self.source.removed_rows == IGNORE
-        if not sample.rows and not has_events:
+        if not (sample.rows or self.source.marks_deletes or self.source.has_events):
             return [
                 f"{self.source} has no rows yet, so it does not show whether it holds events or how it marks deletes."
                 f" For events, {replace_hint()}, {name_option('delete_when')} and {spell_choice(IGNORE)}."
@@ -177,6 +189,13 @@ class TableSampler(Sampler[TableSettings]):
 
 def _open_rows(rows: DataFrame) -> TabularInput:
     return TabularInput(Request(rows.withColumn(BLOCK, F.lit(0).cast("bigint"))), flat=True)
+
+
+def _describe_open(source: TableSettings) -> str:
+    return (
+        f"Nothing shows whether {source} holds events or current rows, so a run may stop when rows leave it. If a"
+        f" removed row is a delete, set {_locate_choice(DELETE)}. Otherwise set it to {IGNORE}."
+    )
 
 
 def _locate_choice(value: str) -> str:

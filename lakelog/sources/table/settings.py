@@ -26,8 +26,8 @@ class TableSettings(Source):
         starting_version: No earlier version is read, even after a restore. By default, the first read takes all rows.
         reload_without_feed: Reload the table when a version changed rows and has no change data feed.
         declared: The ledger keys of all the topic's sources, if this one is from lakelog.toml.
-        removed_rows: Whether a key is deleted when its last row leaves the table. None deletes it too, but warns or
-            stops if the table looks like events. With a transform, only a stated value deletes keys.
+        removed_rows: Whether a key is deleted when its last row leaves the table. With None, the table's signs decide;
+            see `removals`. With a transform, only a stated value deletes keys.
         pinned: The last version to read. See `Source.pin`.
     """
 
@@ -57,6 +57,16 @@ class TableSettings(Source):
         self._reject_with_transform({})
         if self.transform is not None and self.removed_rows is None:
             object.__setattr__(self, "removed_rows", IGNORE)
+
+    @property
+    def marks_deletes(self) -> bool:
+        """Whether a row can say that it deletes its key."""
+        return bool(self.mapping.delete_when or self.mapping.preset)
+
+    @property
+    def has_events(self) -> bool:
+        """Whether the table counts as one of events, as far as the settings tell."""
+        return self.removed_rows == IGNORE or (self.removed_rows is None and self.marks_deletes)
 
     @property
     def identity(self) -> str:

@@ -21,7 +21,7 @@ from lakelog.sources.files.listing import File
 from lakelog.sources.table.appends import VERSION
 from lakelog.sources.table.commits import Commit
 from lakelog.sources.table.position import NO_VERSION, TablePosition
-from lakelog.sources.table.settings import IGNORE, TableSettings
+from lakelog.sources.table.settings import TableSettings
 
 if TYPE_CHECKING:
     from pyspark.sql import DataFrame, SparkSession
@@ -49,8 +49,6 @@ def build_token(
     position: TablePosition,
     consumed: int | None,
     versions: Sequence[int],
-    *,
-    warned: Collection[str] = (),
 ) -> VersionsToken:
     """Build the token that moves the position from ``consumed`` to the last of ``versions``."""
     table_id = position.identity
@@ -61,7 +59,7 @@ def build_token(
     label = f"versions {versions[0]} to {versions[-1]}" if len(versions) > 1 else None
     reached = TableVersion(
         versions[-1],
-        warned=sorted(warned),
+        signs=sorted(position.signs),
         commit=position.commits[versions[-1]].fingerprint,
         table_id=None if position.detail["id"] == table_id else position.detail["id"],
         written=_count_written(source, position.commits[versions[-1]]) if consumed is not None else 0,
@@ -82,7 +80,7 @@ def build_token(
 
 def _count_written(source: TableSettings, commit: Commit) -> int:
     """Return `TableVersion.written`. Not every writer states its number of rows."""
-    if source.removed_rows != IGNORE or not commit.is_overwrite or commit.is_restore or not commit.may_remove_rows:
+    if not source.has_events or not commit.is_overwrite or commit.is_restore or not commit.may_remove_rows:
         return 0
     written = commit.get_metric("numOutputRows", "numAddedRows")
     return LONG_MAX if written is None else written
@@ -130,5 +128,5 @@ def name_versions(
         # Its result is arranged in the same way.
         return rows
     rows = rows.withColumn(UNORDERED, F.lit(True))
-    tied = ordering if source.removed_rows == IGNORE else ()
+    tied = ordering if source.has_events else ()
     return assign_blocks(rows, source.mapping, tied, is_mixed=len(versions) > 1)

@@ -65,10 +65,9 @@ class TableSource(TableSettings):
         return self.ref
 
     def record_setup(self, given: Collection[str], *, kept: Collection[str]) -> dict[str, str]:
-        """Record who chose ``removed_rows``. Giving it in a repeated setup confirms it."""
-        if "removed_rows" in given:
-            return guesses.record_origin(self, guesses.CONFIRMED)
-        return {} if "removed_rows" in kept else guesses.record_origin(self, guesses.GUESSED)
+        """Record that ``removed_rows`` is no guess, unless it is only kept from an earlier setup."""
+        is_new = "removed_rows" in given or "removed_rows" not in kept
+        return guesses.record_origin(self, guesses.CONFIRMED) if is_new and self.removed_rows else {}
 
     def explain_differences(self, topic: Topic, differences: Differences) -> list[str]:
         """Name ``removed_rows`` if the differing keys have left the table."""
@@ -96,7 +95,7 @@ class TableSource(TableSettings):
         later = classify_commits(None, self.ref, table.history(count) if count > 0 else []).values()
         if len(later) != count or are_due_to_pass(self, later):
             return None
-        versions = select_pending(topic, self, last, later)
+        versions = select_pending(self, later)
         return Backlog(len(versions), None, report_versions(topic.name, self, [], get_version(last)))
 
     def pin(self, start_spark: Callable[[], SparkSession]) -> TableSource:

@@ -30,7 +30,8 @@ class Stream:
         return self.read()
 
     def read(self):
-        return dict(self.lake.spark.read.format("delta").load(f"{self.lake.root}/vans/published").collect())
+        rows = self.lake.spark.read.format("delta").load(f"{self.lake.root}/vans/published")
+        return dict(rows.select("id", "name").collect())
 
 
 def test_a_new_snapshot_that_lacks_a_key(lake, tmp_path):

@@ -162,12 +162,14 @@ def test_shell_reads_kafka_after_another_command_has_started_spark(broker, tmp_p
     assert "appended 2 records" in result.stdout
 
 
-def test_stream_of_a_database_warns_of_lost_tombstones(spark, broker):
+def test_stream_of_a_database_stops_at_lost_tombstones(spark, broker):
     create(broker, "tables", **COMPACTED)
     (first,) = produce(broker, "tables", build_messages("a", 1)).values()
     lose_deletes(broker, "tables", "a")
     index = {"kafka": {"tables": {"0": {"end": 1, "last": [0, first[2]], "tables": {}}}}}
     lakes, warnings = SimpleNamespace(start_spark=lambda: SimpleNamespace(spark=spark)), []
-    KafkaFeed(KafkaSource("tables", broker.address), index, lakes, warnings.append, accepts_loss=False)
+    with pytest.raises(Refused, match="may have removed deletes.*fail_on_data_loss = false"):
+        KafkaFeed(KafkaSource("tables", broker.address), index, lakes, warnings.append, accepts_loss=False)
+    KafkaFeed(KafkaSource("tables", broker.address), index, lakes, warnings.append, accepts_loss=True)
     (warning,) = warnings
     assert "Kafka may have removed deletes from tables" in warning

@@ -17,12 +17,12 @@ import fastavro
 import pytest
 from pyspark import cloudpickle
 
-from lakelog import NotReady
+from lakelog import InvalidConfig, NotReady
 from lakelog.ingest.messages import json_schemas
 from lakelog.ingest.messages.avro import build_reader
 from lakelog.ingest.messages.decoding import Decoding
 from lakelog.ingest.messages.framing import list_uses, split_bytes
-from lakelog.ingest.messages.logical_types import LogicalReader
+from lakelog.ingest.messages.logical_types import LogicalReader, list_encoded_columns
 from lakelog.ingest.messages.shapes import convert_to_type
 from lakelog.ingest.messages.spark_decoder import ship_decoder
 from lakelog.sources.kafka.sample_rows import examine
@@ -124,6 +124,26 @@ def test_keys_nested_values_and_invalid_encodings(registry):
     ]
 
 
+@pytest.mark.parametrize(
+    ("columns", "referenced", "encoded"),
+    [
+        ({"price": "decimal(10,2)", "at": "string", "day": "date"}, [], []),
+        ({}, [], []),
+        ({"price": "double"}, [], []),
+        ({"price": "string", "at": "long", "day": "integer"}, [], ["price", "at", "day"]),
+        ({"day": "date"}, ["Day"], ["day"]),
+    ],
+)
+def test_which_columns_may_be_encoded(columns, referenced, encoded):
+    fields = [
+        {"field": "price", **DECIMAL},
+        {"field": "at", "type": "int64", "name": "io.debezium.time.MicroTime"},
+        {"field": "day", "type": "int32", "name": "io.debezium.time.Date"},
+    ]
+    stated = json_schemas.describe_schema(json.dumps(translate({"type": "struct", "fields": fields})))
+    assert list_encoded_columns(stated, columns, referenced, is_change=False) == encoded
+
+
 def test_reader_runs_where_lakelog_is_not_installed():
     ship_decoder()
     reader = LogicalReader(json_schemas.describe_schema(json.dumps(translate(ROW_SCHEMA))), None)
@@ -133,7 +153,7 @@ def test_reader_runs_where_lakelog_is_not_installed():
 
 
 @pytest.mark.long
-def test_appends_decode_with_the_option_and_warn_without_it(lake, spark, registry):
+def test_appends_decode_by_default_and_stop_at_an_encoded_column(lake, spark, registry):
     def append(topic, form, value, option=None):
         frame = spark.createDataFrame([(b"1", value)], "key BINARY, value BINARY")
         decode = {"value": form, **registry.options, **({"logical.types": option} if option else {})}
@@ -142,15 +162,15 @@ def test_appends_decode_with_the_option_and_warn_without_it(lake, spark, registr
     config = {"unknown.columns": "ignore"}
     new = lake.create_topic("new", key="id BIGINT", value=", ".join(map(" ".join, TYPES.items())), settings=config)
     for form in ("json", "avro"):
-        assert append(new, form, write_row(registry, form), "true") == []
-    append(new, "debezium", write_json(registry, **EVENT), "true")
+        assert append(new, form, write_row(registry, form)) == []
+    append(new, "debezium", write_json(registry, **EVENT))
     assert [row["value"].asDict() for row in new.read().collect()] == [VALUES] * 3
 
     old = lake.create_topic("old", key="id BIGINT", value="price STRING, released INT", settings=config)
-    (warning,) = append(old, "json", write_row(registry, "json"))
-    assert warning.startswith("The topic stores price, released as Kafka Connect encodes them")
+    with pytest.raises(InvalidConfig, match="Kafka Connect encodes price, released.*logical.types=false"):
+        append(old, "json", write_row(registry, "json"))
     assert append(old, "json", write_row(registry, "json"), "false") == []
-    assert [tuple(row["value"]) for row in old.read().collect()] == [(EVENT["payload"]["after"]["price"], -1)] * 2
+    assert [tuple(row["value"]) for row in old.read().collect()] == [(EVENT["payload"]["after"]["price"], -1)]
 
 
 @pytest.mark.parametrize(("kind", "schema"), [("AVRO", build_record([{"name": "id", "type": "long"}])), ("JSON", {})])
@@ -193,7 +213,7 @@ def test_existing_topic_keeps_its_encodings_until_it_is_replaced(lake, registry,
             broker, "items", [topics.Message(0, b"1", write_json(registry, schema, {"id": 1, "price": "BNI="}))]
         )
         for replace, price in ((False, "BNI="), (True, Decimal("12.34"))):
-            decode = {"value": "json", **registry.options}
+            decode = {"value": "json", "logical.types": str(replace).lower(), **registry.options}
             lake.run(lake.init("items", f"kafka://{broker.address}/items", decode=decode, yes=True, replace=replace))
             published = lake.spark.read.format("delta").load(f"{lake.root}/items/published")
             assert published.collect() == [(1, price)]

@@ -9,7 +9,7 @@ from dataclasses import dataclass, field, replace
 
 from lakelog.errors import NotFound
 from lakelog.model.hazards import Affected
-from lakelog.sources.table import TablePosition, TableSource, guesses
+from lakelog.sources.table import TablePosition, TableSource
 from lakelog.sources.table.commits import Commit, Kind
 from lakelog.sources.table.planning.plan import Feed, LoadedVersion, Method, Rows
 from lakelog.sources.table.planning.versions import VersionPlanner
@@ -80,12 +80,10 @@ class Table:
         old, new = self.states[-1], self.states[version]
         return self.commit(Kind.REWRITE, "RESTORE", remove=subtract(old, new), add=subtract(new, old))
 
-    def load(self, removed_rows, *, version=None, origin=guesses.CONFIRMED, properties=(), position=(), **options):
+    def load(self, removed_rows, *, version=None, position=(), **options):
         """Plan a version, by default the newest, for a topic that has loaded all before it. Then follow the plan."""
         version = max(self.commits) if version is None else version
-        planning = {
-            name: options.pop(name) for name in ("warned", "restore", "keeps_history", "is_trial") if name in options
-        }
+        planning = {name: options.pop(name) for name in ("restore", "keeps_history", "is_trial") if name in options}
         source = TableSource("/raw", removed_rows=removed_rows, **options)
         pending = {number: commit for number, commit in self.commits.items() if number >= version}
         rewrites = {number: f"version {number}" for number, commit in pending.items() if commit.kind is not Kind.APPEND}
@@ -94,7 +92,6 @@ class Table:
         facts = _Facts(self, version, place.skipped)
         plan = VersionPlanner(
             topic="t",
-            properties={**(guesses.record_origin(source, origin) if origin else {}), **dict(properties)},
             source=source,
             position=place,
             versions=[version],
@@ -201,8 +198,8 @@ class _Facts:
         removed, added = self._read_changes(span)
         return bool(dict(removed).keys() - dict(added).keys())
 
-    def has_deleted_keys(self, span):
-        return bool(self.list_deleted(span))
+    def find_deleted_keys(self, span):
+        return Affected(len(self.list_deleted(span)))
 
     def count_deleted_keys(self, span):
         return len(self.list_deleted(span))

@@ -11,7 +11,6 @@ from lakelog.sources.append import append_from
 from lakelog.sources.table import TableSource, appends, find_position
 from lakelog.sources.table.actions import Actions
 from lakelog.sources.table.commits import classify_commits
-from lakelog.sources.table.removals import choose_removed_rows
 from lakelog.storage.deltars.table import Table
 from tests.job.catalogs import create_schema
 from tests.platforms.connect_server import connect_to
@@ -56,16 +55,12 @@ def test_only_a_larger_deletion_vector_adds_no_rows(path, deleted, expected):
 
 
 def play_events(lake, table, name):
-    def choose():
-        return choose_removed_rows(lake.spark, TableSource(name), has_repeated_keys=True).value
-
     topic = create_topic(lake)
-    source = TableSource(name, starting_version=0, removed_rows=choose())
+    source = TableSource(name, starting_version=0, removed_rows="ignore")
     assert load(topic, source) == {1: 10, 2: 21, 3: 30, 4: 40}
     assert topic.ends() == {0: 5}, "the rows that the delete copied are not loaded again"
 
     table.update("qty + 1", info=TRINO_CHANGE)
-    assert choose() == "delete"
     with pytest.raises(Refused, match="version 5 .*reload_without_feed"):
         append_from(topic, [source])
 

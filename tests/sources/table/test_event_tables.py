@@ -4,13 +4,12 @@ import re
 
 import pyarrow
 import pytest
-from deltalake import DeltaTable, write_deltalake
+from deltalake import write_deltalake
 
 from lakelog import InvalidRequest, Refused
 from lakelog.model.mapping import RowMapping
 from lakelog.sources.append import append_from
 from lakelog.sources.table import TableSource
-from lakelog.sources.table.removals import choose_removed_rows
 from tests.sources.table.bronze import FEED, ORDERED, Bronze, list_warnings
 
 FIRST = "(1, 10, 1, 'I', 1), (2, 20, 1, 'I', 11)"
@@ -18,15 +17,13 @@ BAD = "(2, -1, 9, 'U', 12), (3, -1, 9, 'I', 12)"
 
 
 @pytest.mark.long
-def test_trimming_stops_an_undeclared_source_and_a_restore_names_its_revert(lake, tmp_path):
+def test_trimming_keeps_the_keys_of_an_undeclared_source_and_a_restore_names_its_revert(lake, tmp_path):
     bronze = Bronze(lake, tmp_path / "bronze", properties=FEED, starting_version=0)
     bronze.insert(FIRST)
     bronze.insert(BAD)
     bronze.sql("DELETE FROM {} WHERE day < 10")
-    with pytest.raises(Refused, match="version 3 .* a delete condition and repeated keys.* removed_rows ?= ?.ignore"):
-        bronze.run()
+    assert not list_warnings(bronze.run())
 
-    bronze.source["removed_rows"] = "ignore"
     bronze.insert("(4, -1, 9, 'I', 12)")
     bronze.sql("RESTORE TABLE {} TO VERSION AS OF 1")
     with pytest.raises(InvalidRequest, match="was restored to version") as stopped:
@@ -38,19 +35,15 @@ def test_trimming_stops_an_undeclared_source_and_a_restore_names_its_revert(lake
 
 
 @pytest.mark.long
-def test_one_sign_of_events_warns_and_the_advice_works(lake, tmp_path):
+def test_a_delete_condition_keeps_removed_keys_unless_they_are_declared_deletes(lake, tmp_path):
     bronze = Bronze(lake, tmp_path / "bronze", properties=FEED, starting_version=0)
     bronze.insert(FIRST)
     bronze.sql("DELETE FROM {} WHERE day < 10")
-    (warning,) = list_warnings(bronze.run())
-    assert bronze.read_published() == {2: 20}
-    bronze.follow(warning)
+    assert not list_warnings(bronze.run())
+    assert bronze.read_published() == {1: 10, 2: 20}
     bronze.source["removed_rows"] = "delete"
     bronze.sql("DELETE FROM {} WHERE id = 2")
-    bronze.insert("(3, 30, 1, 'I', 12), (3, 31, 2, 'U', 12)")
-    bronze.sql("DELETE FROM {} WHERE id = 3")
-    (warning,) = list_warnings(bronze.run())
-    assert re.match("Version 5 .* repeated keys", warning)
+    assert not list_warnings(bronze.run())
     assert bronze.read_published() == {1: 10}
 
 
@@ -66,10 +59,8 @@ def test_corrected_events_load_after_a_restore_to_a_time(lake, tmp_path, removed
     bronze.insert("(3, 30, 1, 'I', 12)")
     with pytest.raises(InvalidRequest, match="was restored") as stopped:
         bronze.run()
-    lake.topic("orders").resume(accept=stopped.value.details["accept"])
-    (warning,) = list_warnings(bronze.run())
-    bronze.follow(warning)
-    assert bronze.run() == []
+    bronze.follow(stopped.value.problem)
+    assert not list_warnings(bronze.run())
     assert bronze.read_published() == {1: 10, 2: 20, 3: 30}
 
 
@@ -85,22 +76,8 @@ def test_an_update_of_events_stops_or_loads_and_deletes_nothing(lake, tmp_path):
     bronze.sql(f"ALTER TABLE {{}} SET TBLPROPERTIES ({FEED})")
     bronze.sql("INSERT OVERWRITE {} VALUES (2, 21, 1, 'I', 11), (3, 30, 1, 'I', 12)")
     batches = bronze.run()
-    assert re.match("Version 3 .* may hold current rows", list_warnings(batches)[0])
     assert [batch["records"] for batch in batches] == [1, 1], "a repeated event is not loaded again"
     assert bronze.read_published() == {1: 10, 2: 21, 3: 30}
-
-
-@pytest.mark.long
-def test_the_choice_follows_the_signs_and_the_history(spark, tmp_path):
-    def choose(delete_when, is_repeated):
-        source = TableSource(str(tmp_path), mapping=RowMapping(delete_when=delete_when))
-        return choose_removed_rows(spark, source, has_repeated_keys=is_repeated).value
-
-    write_deltalake(tmp_path, pyarrow.table({"id": [1, 2]}))
-    DeltaTable(tmp_path).delete("id = 1")
-    assert [choose(None, False), choose(None, True), choose("id < 0", False)] == ["delete", "ignore", "ignore"]
-    DeltaTable(tmp_path).update({"id": "3"})
-    assert [choose("id < 0", False), choose("id < 0", True)] == ["delete", "ignore"]
 
 
 @pytest.mark.long

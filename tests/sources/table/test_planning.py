@@ -4,15 +4,15 @@ import pytest
 
 from lakelog import NotFound, Refused
 from lakelog.model.mapping import RowMapping
-from lakelog.model.topic_properties import TAKEOVER
+from lakelog.model.topic_properties import ADOPTED_TABLE, TAKEOVER
 from lakelog.model.transform import Transform
 from lakelog.sources.table import TableSource
 from lakelog.sources.table.commits import Kind, needs_load
-from lakelog.sources.table.guesses import CONFIRMED, GUESSED
+from lakelog.sources.table.guesses import CONFIRMED, GUESSED, is_guess, record_origin
 from lakelog.sources.table.planning import restores
 from lakelog.sources.table.planning.plan import LoadedVersion
 from lakelog.sources.table.planning.restores import Restore
-from lakelog.sources.table.removals import list_signs, weigh_signs
+from lakelog.sources.table.removals import REPEATED, UPDATED, find_signs, weigh_signs
 from lakelog.sources.table.reverted import select_separable
 from tests.sources.table.made_up import VACUUMED, Table, make_commit
 
@@ -106,7 +106,7 @@ def test_a_commit_that_changes_no_row_is_not_pending(source):
         ("removal", "ignore", False, ""),
         ("update", "ignore", True, "read_feed"),
         ("update", "delete", True, "read_feed has_dropped_keys find_lowered_keys"),
-        ("removal", "delete", True, "read_feed has_dropped_keys has_repeated_keys find_outdated_keys"),
+        ("removal", "delete", True, "read_feed has_dropped_keys find_outdated_keys"),
         ("overwrite", "ignore", False, "list_loaded read_feed is_harmless"),
         ("unnamed append", "ignore", True, "read_feed removes_rows"),
         ("unnamed removal", "ignore", False, "read_feed is_harmless compare_rows"),
@@ -190,8 +190,8 @@ def test_what_a_restore_loads():
     appended = Table(A1, has_feed=False).append(BAD).restore(0)
     assert try_load(appended, "ignore", restore=Restore(2, 0, only_takes_back=True)) == NOTHING
     assert try_load(Table(A1, has_feed=False).update(A1, BAD).restore(0), "ignore", restore=Restore(2, 0)) == STOPS
-    loaded = Table(A1, B1, B2).update(B2, BAD).append(A2).restore(0).load(None, origin=None, restore=Restore(3, 0))
-    assert (loaded.records, loaded.plan.warnings, loaded.plan.warns_of) == (([B2], ["x"]), (), None)
+    loaded = Table(A1, B1, B2).update(B2, BAD).append(A2).restore(0).load(None, restore=Restore(3, 0))
+    assert (loaded.records, loaded.plan.hazards) == (([B2], ["x"]), [])
 
 
 @pytest.mark.parametrize(
@@ -211,10 +211,10 @@ def test_when_a_restore_warns(source, is_versioned, keys_repeat, warns):
 @pytest.mark.parametrize(
     ("is_nested", "first_read", "is_adopted", "endings"),
     [
-        (False, 0, False, [".revert('v2', 'v4')`."]),
+        (False, 0, False, [".revert('v2')`."]),
         (True, 0, False, [".revert('v2')`."]),
         (False, 2, False, ["repeat init with replace=True."]),
-        (False, 2, True, ["events that correct their rows.", ".revert('v2', 'v4')`."]),
+        (False, 2, True, ["events that correct their rows.", ".revert('v2')`."]),
     ],
 )
 def test_the_warning_of_a_restore_names_the_revert(is_nested, first_read, is_adopted, endings):
@@ -294,72 +294,71 @@ def test_a_version_is_corrected_only_once():
 def test_a_vacuumed_version_warns_with_its_cause_if_rows_may_be_missing(rows, warns):
     table = revert_a_day().overwrite(*rows, remove=[B1, BAD], predicate="day = 2")
     table.vacuumed = {1}
-    loaded = table.load("ignore", origin=GUESSED, warned=["kept"])
-    assert (loaded.rows, loaded.plan.warns_of) == ([D1], None)
+    loaded = table.load("ignore")
+    assert loaded.rows == [D1]
     assert ["reverted version 1" in text and VACUUMED in text for text in loaded.plan.warnings] == [True] * warns
 
 
-# How removed_rows is guessed
+# A source without removed_rows
 
 
 @pytest.mark.parametrize(
-    ("marks_deletes", "keys_repeat", "was_updated", "expected"),
+    ("marks_deletes", "signs", "expected"),
     [
-        (False, False, False, "delete"),
-        (True, False, False, "ignore"),
-        (False, True, False, "ignore"),
-        (True, False, True, "delete"),
-        (False, True, True, "delete"),
-        (True, True, True, "ignore"),
+        (False, [], None),
+        (True, [], "ignore"),
+        (False, [REPEATED], "ignore"),
+        (False, [UPDATED], "delete"),
+        (True, [UPDATED], "delete"),
+        (False, [UPDATED, REPEATED], None),
+        (True, [UPDATED, REPEATED], "ignore"),
     ],
 )
-def test_what_init_chooses(marks_deletes, keys_repeat, was_updated, expected):
-    source = TableSource("/raw", mapping=MARKS_DELETES if marks_deletes else RowMapping())
-    signs = list_signs(source, has_repeated_keys=keys_repeat)
-    update = make_commit(1, Kind.REWRITE, "UPDATE") if was_updated else None
-    assert weigh_signs(source, signs, find_rewrite=lambda: update).value == expected
-
-
-def count_warnings(table, removed_rows, **options):
-    """Count the warnings of a version the first time, and after the source has given them."""
-    first = table.load(removed_rows, **options).plan
-    second = table.load(removed_rows, warned=[first.warns_of] if first.warns_of else [], **options).plan
-    return len(first.warnings), len(second.warnings)
-
-
-def test_deleted_keys_without_the_setting():
-    unique, repeating = Table(A1, B1).delete(A1), Table(A1, B1, B2).delete(A1)
-    assert count_warnings(unique, None) == (1, 0)
-    assert count_warnings(unique, None, mapping=MARKS_DELETES) == (1, 1)
-    assert count_warnings(repeating, None) == (1, 1)
-    assert repeating.load(None).deleted == ["a"]
-    assert try_load(repeating, None, mapping=MARKS_DELETES) == STOPS
-    assert try_load(Table(A1, B1, B2).delete(B1), None, mapping=MARKS_DELETES) == ([], [])
+def test_what_the_signs_settle(marks_deletes, signs, expected):
+    assert weigh_signs(TableSource("/raw", mapping=MARKS_DELETES if marks_deletes else RowMapping()), signs) == expected
 
 
 @pytest.mark.parametrize(
-    ("removed_rows", "origin", "commit", "rows", "properties", "counts"),
+    ("earlier", "pending", "known", "signs"),
     [
-        ("ignore", GUESSED, "removal", [], {}, (1, 0)),
-        ("ignore", GUESSED, "unnamed removal", [], {}, (1, 0)),
-        ("ignore", GUESSED, "overwrite", [], {}, (1, 0)),
-        ("ignore", GUESSED, "update", [], {}, (0, 0)),
-        ("ignore", None, "update", [], {}, (1, 0)),
-        ("ignore", None, "overwrite", [], {}, (1, 0)),
-        ("ignore", None, "update", [B2], {}, (0, 0)),
-        ("ignore", None, "removal", [], {}, (0, 0)),
-        ("ignore", CONFIRMED, "overwrite", [], {}, (0, 0)),
-        ("delete", GUESSED, "removal", [], {}, (1, 0)),
-        ("delete", GUESSED, "update", [], {}, (0, 0)),
-        ("delete", GUESSED, "removal", [], {TAKEOVER: '{"table_version": 0, "required": []}'}, (1, 1)),
-        ("delete", CONFIRMED, "removal", [], {}, (0, 0)),
-        ("delete", CONFIRMED, "removal", [B2], {}, (1, 1)),
-        ("delete", CONFIRMED, "update of a key", [B2], {}, (0, 0)),
+        ("append", "removal", [], {REPEATED}),
+        ("overwrite", "overwrite", [], {REPEATED}),
+        ("update", "removal", [], {UPDATED, REPEATED}),
+        ("append", "removal", [UPDATED], {UPDATED, REPEATED}),
+        ("append", "update", [], {UPDATED}),
     ],
 )
-def test_when_a_run_warns(removed_rows, origin, commit, rows, properties, counts):
-    table = COMMITS[commit](Table(A1, B1, *rows))
-    assert count_warnings(table, removed_rows, origin=origin, properties=properties) == counts
+def test_the_keys_are_scanned_unless_only_updates_are_pending(earlier, pending, known, signs):
+    commits = COMMITS[pending](COMMITS[earlier](Table(A1, B1))).commits
+    reads = {"read_history": commits.values, "has_repeated_keys": lambda: True}
+    assert find_signs(TableSource("/raw"), known, [commits[2]], **reads) == signs
+
+
+@pytest.mark.parametrize("commit", ["removal", "overwrite", "unnamed removal", "update of a key"])
+def test_deleted_keys_are_a_hazard_until_the_kind_of_table_is_settled(commit):
+    table = COMMITS[commit](Table(A1, B1))
+    (hazard,) = table.load(None).plan.hazards
+    assert (hazard.kind, hazard.always_stops, "would delete 1 key" in hazard) == ("removed_keys", True, True)
+    assert not table.load("delete").plan.hazards
+
+
+def test_a_removal_that_deletes_no_key_is_no_hazard():
+    assert not Table(A1, B1, B2).delete(B1).load(None).plan.hazards
+
+
+@pytest.mark.parametrize(
+    ("source", "origin", "is_adopted", "expected"),
+    [
+        (CURRENT_ROWS, GUESSED, False, True),
+        (CURRENT_ROWS, CONFIRMED, True, False),
+        (CURRENT_ROWS, None, False, False),
+        (CURRENT_ROWS, None, True, True),
+        (EVENTS, GUESSED, False, False),
+    ],
+)
+def test_a_guessed_delete_does_not_count(source, origin, is_adopted, expected):
+    properties = {TAKEOVER: "{}", ADOPTED_TABLE: "t"} if is_adopted else {}
+    assert is_guess(source, properties | (record_origin(source, origin) if origin else {})) is expected
 
 
 # The first read, and a source with a new name
@@ -379,14 +378,14 @@ def test_a_renamed_source_deletes_the_keys_that_have_left(removed_rows, deleted)
     assert Table(A1, B1).delete(A1).load(removed_rows, position=RENAMED).records == ([B1], deleted)
 
 
-def test_a_renamed_source_that_cannot_find_those_keys_warns():
+def test_a_renamed_source_stops_if_it_cannot_tell_which_keys_to_delete():
     table = Table(A1, B1).delete(A1)
-    doubtful = table.load(None, position=RENAMED, mapping=MARKS_DELETES)
+    assert "would delete 1 key" in table.load(None, position=RENAMED).plan.hazards[0]
     table.vacuumed = {0}
     expired = table.load("delete", position=RENAMED)
-    assert doubtful.records == expired.records == ([B1], [])
-    assert "under another name up to version 0" in doubtful.plan.warnings[0]
-    assert expired.plan.warnings[0].endswith(VACUUMED)
+    assert expired.records == ([B1], [])
+    assert "under another name up to version 0" in expired.plan.hazards[0]
+    assert expired.plan.hazards[0].endswith(VACUUMED)
 
 
 # Reverted versions after init --replace

@@ -60,7 +60,6 @@ class Plan(NamedTuple):
         span: The changes that `Rows.ADDED`, `Rows.NEW` and the tombstones come from.
         has_tombstones: Each key that has left the table in the span is deleted.
         drops_erased: `Span.drops_erased`, for rows that come from no span.
-        warns_of: The due warning, if it is among the ``warnings``. See `guesses`.
     """
 
     rows: Rows
@@ -70,7 +69,6 @@ class Plan(NamedTuple):
     drops_erased: bool = False
     hazards: Sequence[Hazard] = ()
     warnings: Sequence[str] = ()
-    warns_of: str | None = None
 
 
 class LoadedVersion(NamedTuple):
@@ -126,8 +124,8 @@ class Facts(Protocol):
     def has_dropped_keys(self, span: Span) -> bool:
         """Return whether a span removed a row and added none with its key. The table may have others."""
 
-    def has_deleted_keys(self, span: Span) -> bool:
-        """Return whether a span removed the last row of a key."""
+    def find_deleted_keys(self, span: Span) -> Affected:
+        """Find the keys whose last row a span removed."""
 
     def count_deleted_keys(self, span: Span) -> int:
         """Count the tombstones of a span. That reads all of its files, so the append cannot miss one."""

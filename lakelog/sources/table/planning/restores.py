@@ -25,8 +25,8 @@ class Restore:
     Attributes:
         target: The version that it restored, or None if that cannot be found.
         is_nested: It took back another RESTORE, so it may bring back rows that the topic has reverted or skipped.
-        only_takes_back: It brought back no event that the topic lacks. Neither the RESTORE nor the versions that it
-            took back need to be loaded.
+        only_takes_back: It brought back no row that the topic lacks after a revert. Neither the RESTORE nor the
+            versions that it took back need to be loaded.
         cause: The error that ended the search for the target, if there was one.
     """
 
@@ -89,7 +89,7 @@ def describe_remaining_loads(
     first_read: int,
     is_adopted: bool,
 ) -> list[str]:
-    """Return the warnings about the loads that a RESTORE, which has just been read, left in effect."""
+    """Return the warnings about the loads that a RESTORE, which is about to be read, would leave in effect."""
     undone = [item for item in loaded if restore.undoes(item.version) and not item.is_reverted]
     problem = (
         f"{source} was restored to version {restore.target}, but the topic still has the changes of later versions."
@@ -108,8 +108,5 @@ def describe_remaining_loads(
         ]
     if not undone:
         return warnings
-    if not restore.is_nested:
-        # Its tombstones carry the ordering values of the bad rows, which would outrank the corrected ones.
-        undone += [item for item in loaded if item.version == restore.version]
     revert = spell_revert(topic, *(item.name for item in undone))
     return [*warnings, f"{problem} To take them back, run `{revert}`."]

@@ -2,15 +2,14 @@
 
 from __future__ import annotations
 
-from collections.abc import Collection, Mapping, Sequence
+from collections.abc import Sequence
 from dataclasses import dataclass
-from functools import cached_property
 
 from lakelog.errors import Invalid, NotFound, Refused
-from lakelog.model.hints import locate_source_option
+from lakelog.model.hazards import Hazard
+from lakelog.model.hints import locate_source_option, spell_source_option
 from lakelog.sources.table import removals
 from lakelog.sources.table.commits import Commit, Kind
-from lakelog.sources.table.guesses import KEPT_KEYS, REWRITTEN_ROWS, find_due_warning
 from lakelog.sources.table.planning.corrections import RevertedBatches
 from lakelog.sources.table.planning.plan import Facts, Feed, Method, Plan, Rows, Span
 from lakelog.sources.table.planning.restores import Restore
@@ -24,21 +23,20 @@ class VersionPlanner:
 
     Attributes:
         topic: The topic's name.
-        properties: The properties of its log.
+        source: Its ``removed_rows`` is None if neither the user nor the table's signs have settled it.
         facts: The answers about the first of the ``versions``.
-        warned: What the source has warned of so far. See `guesses`.
+        confirmation: See `removals.describe_removed_keys`.
         restore: The description of the version, if it is a RESTORE.
         keeps_history: Whether the topic also needs the states between its runs.
         is_trial: Whether it needs every state at which the job that it is compared with may have stopped.
     """
 
     topic: str
-    properties: Mapping[str, str]
     source: TableSettings
     position: TablePosition
     versions: Sequence[int]
     facts: Facts
-    warned: Collection[str] = ()
+    confirmation: str = ""
     restore: Restore | None = None
     keeps_history: bool = False
     is_trial: bool = False
@@ -47,7 +45,7 @@ class VersionPlanner:
         """Return the plan.
 
         Raises:
-            Refused: The version needs a feed or a reload, or would delete the keys of events (SOURCE_REWRITTEN).
+            Refused: The version needs a feed or a reload (SOURCE_REWRITTEN).
             NotFound: Its files have been vacuumed.
         """
         position = self.position
@@ -60,9 +58,7 @@ class VersionPlanner:
             return self._plan_whole_read(version)
         if position.is_plain_append(version):
             return Plan(Rows.APPENDED, self.versions, drops_erased=self._commit.is_overwrite)
-        plan = self._plan_rewrite(version)
-        # The keys that a RESTORE deletes are meant to go.
-        return plan if self.restore is None else plan._replace(warnings=())
+        return self._plan_rewrite(version)
 
     @property
     def _commit(self) -> Commit:
@@ -72,16 +68,8 @@ class VersionPlanner:
     def _has_events(self) -> bool:
         return self.source.removed_rows == IGNORE
 
-    @cached_property
-    def _due_warning(self) -> str | None:
-        return find_due_warning(self.source, self.properties, self.warned) if self.restore is None else None
-
     def _skip(self) -> Plan:
         return Plan(Rows.NONE, self.versions)
-
-    def _warn(self, plan: Plan, warning: str) -> Plan:
-        """Add a warning about removed rows, which also settles the one that is due."""
-        return plan._replace(warnings=[warning], warns_of=self._due_warning)
 
     def _plan_whole_read(self, version: int) -> Plan:
         """Load all rows. A renamed source also deletes the keys that have left the table since its last read."""
@@ -92,21 +80,19 @@ class VersionPlanner:
         former = self.position.former_version
         if former is None or former == version or self._has_events:
             return whole
-        if self.source.removed_rows != DELETE and self._list_signs(former):
-            return whole._replace(warnings=[removals.describe_missed_removals(self.source, former)])
         span = Span(Method.RELOAD, former, version)
         try:
             deletes = self.facts.count_deleted_keys(span)
         except (NotFound, Invalid) as error:
-            return whole._replace(warnings=[removals.describe_missed_removals(self.source, former, error)])
-        plan = Plan(Rows.ADDED, [version], span, has_tombstones=deletes > 0)
-        return self._warn(plan, self._check_deletes(version, [])) if deletes and self._due_warning else plan
+            return whole._replace(hazards=[removals.describe_missed_removals(self.source, former, error)])
+        hazards = self._check_deletes(span) if deletes else []
+        return Plan(Rows.ADDED, [version], span, has_tombstones=deletes > 0, hazards=hazards)
 
     def _plan_rewrite(self, version: int) -> Plan:
         """Plan a version that is not known to be an append: from the feed, by a comparison, or by a reload."""
         commit = self._commit
         if self._has_events and commit.kind is Kind.REMOVAL:
-            return self._skip_removal()
+            return self._skip()
         reverted = RevertedBatches(self.source, self.position, commit, self.facts)
         if reverted.is_last_repeated():
             return Plan(Rows.WRITTEN, [version], drops_erased=True)
@@ -120,7 +106,7 @@ class VersionPlanner:
             if kind is Kind.MAINTENANCE:
                 return self._skip()
             if self._has_events and kind is Kind.REMOVAL:
-                return self._skip_removal()
+                return self._skip()
             if kind is Kind.APPEND:
                 method = Method.COMPARISON
 
@@ -131,12 +117,6 @@ class VersionPlanner:
             span, doubts = reverted.find_corrected(Span(method, version - 1, version, commit.is_overwrite))
             plan = self._plan_unknown(span, feed) if commit.kind is Kind.UNKNOWN else self._plan_changes(span)
         return plan._replace(warnings=[*plan.warnings, *doubts]) if doubts else plan
-
-    def _skip_removal(self) -> Plan:
-        """Load nothing for a version that only trimmed a table of events."""
-        if self._due_warning == KEPT_KEYS:
-            return self._warn(self._skip(), self._describe_kept_keys(self.versions[0]))
-        return self._skip()
 
     def _choose_reload(self, version: int) -> Span:
         """Return the span from the version before a commit to the newest version that may be read in its place."""
@@ -175,27 +155,18 @@ class VersionPlanner:
         if not self.facts.removes_rows(span):
             return self._skip() if feed is Feed.EMPTY else Plan(Rows.ADDED, [span.after], span)
         if self._has_events and not self.facts.has_new_rows(span):
-            return self._skip_removal()
+            return self._skip()
         return self._plan_changes(span)
 
     def _plan_changes(self, span: Span) -> Plan:
         if self._has_events:
-            return self._plan_events(span)
+            return Plan(self._choose_events(span), [span.after], span)
         plan = self._plan_current_rows(span)
         # A RESTORE has its own warning, and the feed of a removal has no added rows.
         may_lower = self.restore is None and (self._commit.kind is not Kind.REMOVAL or span.method is Method.RELOAD)
         if may_lower and (lowered := self.facts.find_lowered_keys(span)).count:
             hazard = removals.describe_lowered_keys(self.source, span.after, lowered)
             return plan._replace(hazards=[*plan.hazards, hazard])
-        return plan
-
-    def _plan_events(self, span: Span) -> Plan:
-        """Load the rows that a table of events did not have, and delete nothing."""
-        plan = Plan(self._choose_events(span), [span.after], span)
-        if self._due_warning == REWRITTEN_ROWS and not self.facts.has_repeated_keys(span.before):
-            return self._warn(plan, removals.describe_current_rows(self.source, span.after))
-        if self._due_warning == KEPT_KEYS and self.facts.has_deleted_keys(span):
-            return self._warn(plan, self._describe_kept_keys(span.after))
         return plan
 
     def _choose_events(self, span: Span) -> Rows:
@@ -218,38 +189,30 @@ class VersionPlanner:
         """Load the added rows of a table of current rows, and delete the keys that have left it."""
         if not self.facts.has_dropped_keys(span):
             return Plan(Rows.ADDED, [span.after], span)
-        plan = Plan(Rows.ADDED, [span.after], span, has_tombstones=True)
-        signs = self._list_objections(span.before)
-        if (signs or self._due_warning) and self.facts.has_deleted_keys(span):
-            plan = self._warn(plan, self._check_deletes(span.after, signs))
-        if (outdated := self.facts.find_outdated_keys(span)).count:
-            return plan._replace(hazards=[removals.describe_outdated_keys(self.source, span.after, outdated)])
-        return plan
+        hazards = self._check_deletes(span)
+        # A RESTORE has its own hazard.
+        if self.restore is None and (outdated := self.facts.find_outdated_keys(span)).count:
+            hazards.append(removals.describe_outdated_keys(self.source, span.after, outdated))
+        return Plan(Rows.ADDED, [span.after], span, has_tombstones=True, hazards=hazards)
 
-    def _list_signs(self, version: int) -> list[str]:
-        return removals.list_signs(self.source, has_repeated_keys=self.facts.has_repeated_keys(version))
-
-    def _list_objections(self, before: int) -> list[str]:
-        """List the signs of events that speak against deleting keys in the version after ``before``."""
-        if self.source.removed_rows is None:
-            return self._list_signs(before)
-        # ``init`` chooses ``delete`` for a young table of events, whose keys do not repeat yet.
-        if self._commit.kind in (Kind.REMOVAL, Kind.UNKNOWN) and self.facts.has_repeated_keys(before):
-            return removals.list_signs(self.source, has_repeated_keys=True)
-        return []
-
-    def _check_deletes(self, version: int, signs: Sequence[str]) -> str:
-        return removals.check_deletes(self.topic, self.properties, self.source, version, signs)
-
-    def _describe_kept_keys(self, version: int) -> str:
-        return removals.describe_kept_keys(self.properties, self.source, version)
+    def _check_deletes(self, span: Span) -> list[Hazard]:
+        """Return a hazard if a span deletes keys although the table may hold events."""
+        # The keys that a RESTORE deletes are meant to go.
+        if self.source.removed_rows == DELETE or self.restore is not None:
+            return []
+        keys = self.facts.find_deleted_keys(span)
+        if not keys.count:
+            return []
+        return [removals.describe_removed_keys(self.source, span.after, keys, confirmation=self.confirmation)]
 
     def _build_rewritten_error(self, version: int) -> Refused:
         source = self.source
         fix = "Set reload_without_feed = true on the source to reload the table"
         if not self._has_events:
             fix += " and delete the keys it no longer has"
-            if self._commit.kind in (Kind.REMOVAL, Kind.UNKNOWN) or self._commit.is_restore:
+            if source.removed_rows is None:
+                fix += f", with {spell_source_option('removed_rows', DELETE)}"
+            if self._commit.kind in (Kind.REMOVAL, Kind.UNKNOWN) or self._commit.is_overwrite:
                 fix += f". If it is a table of events, set {locate_source_option('removed_rows', IGNORE)} instead"
         return Refused(
             f"{self.topic}: {source} has a change that is not an append and has no readable change data feed:"
