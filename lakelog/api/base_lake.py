@@ -202,6 +202,7 @@ class BaseLake:
         change_only: str | Sequence[str] | None = None,
         partitions: int = 1,
         config: Mapping[str, Any] | None = None,
+        accept_differences: bool = False,
         dry_run: bool = False,
     ) -> Adopted:
         """Create a topic from an existing Delta table, without a source. See `Lake.adopt`."""
@@ -217,6 +218,7 @@ class BaseLake:
             partitions=partitions,
             config=config,
             dry_run=dry_run,
+            checks_key=not accept_differences,
         )
 
     @operation

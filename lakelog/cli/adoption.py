@@ -66,7 +66,7 @@ def adopt(
     accept_differences: Annotated[
         bool,
         typer.Option(
-            "--accept-differences", help="Switch even if the two jobs differ, and keep the table's rows where they do."
+            "--accept-differences", help="Take the table over even if the two jobs differ. Its rows stay as they are."
         ),
     ] = False,
     insert_only: Annotated[
@@ -129,7 +129,7 @@ def adopt(
     options = setup.parse_source_options(flags, inputs, *offsets, starting_version=starting_version)
     if not locations:
         choices = {"trial": trial or None, "correct": correct, "replace": start_over or None}
-        _require_unused(after=flags.after, ignore_columns=ignore_columns, accept_differences=accept_differences or None)
+        _require_unused(after=flags.after, ignore_columns=ignore_columns)
         _require_unused(confirm=loses_history or None)
         _require_unused(**choices, delete_when=delete_when, sync=flags.sync, types=flags.types, **options)
         config = parse(settings)
@@ -144,6 +144,7 @@ def adopt(
                 order_by=order_by,
                 insert_only=insert_only,
                 change_only=change_only,
+                accept_differences=accept_differences,
                 partitions=partitions,
                 config=config,
                 dry_run=dry_run,

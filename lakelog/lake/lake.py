@@ -241,7 +241,8 @@ class Lake(BaseLake):
                 this choice, or ``yes=True`` to correct them.
             ignore_columns: The columns to add to the topic's list of those that are not compared with the table, such
                 as the id of a run. ``"none"`` empties the list.
-            accept_differences: Switch even if the two jobs differ, and keep the table's rows where they do.
+            accept_differences: Take the table over even if the two jobs differ in rows or in a clause of the MERGE. The
+                table's rows stay until their next change.
             history: Keep every change from now on, and publish each key's periods, as in `init`.
             config: An older name of ``settings``.
             source_options: The keywords of `init` for the source, such as ``delete_when``, ``after`` and ``yes``.
@@ -275,7 +276,11 @@ class Lake(BaseLake):
         if deletion_vectors:
             config = {**ALL_VECTORS, **validate_settings(config or {})}
         if source is None:
-            flags = {"trial": trial or None, "correct": correct, "accept_differences": accept_differences or None}
+            if not isinstance(accept_differences, bool):
+                raise InvalidRequest(
+                    f"accept_differences is {accept_differences!r}.", effect=NOTHING_WRITTEN, fix="Give True or False."
+                )
+            flags = {"trial": trial or None, "correct": correct}
             given = {**flags, "ignore_columns": ignore_columns, **source_options}
             if unused := [keyword for keyword, value in given.items() if value is not None]:
                 raise InvalidRequest(
@@ -292,6 +297,7 @@ class Lake(BaseLake):
                 order_by=order_by,
                 insert_only=insert_only,
                 change_only=change_only,
+                accept_differences=accept_differences,
                 partitions=partitions,
                 config=config,
                 dry_run=dry_run,

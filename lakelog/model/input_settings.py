@@ -155,6 +155,11 @@ INHERITED_VALUES = "inherited_values"
 #: Under ``soft.delete.values=fail``, the source has flagged a row that has values. It would keep its earlier values, or
 #: not be published if its key is new.
 FLAGGED_ROW = "flagged_row"
+#: The input that the old job has applied gives other rows than the adopted table has, so runs would write such rows.
+#: This stops under any policy.
+DIFFERS_FROM_TABLE = "differs_from_table"
+#: A later overwrite of a Delta source repeats rows of a load, so reverting that load removes them too.
+SHARED_ROWS = "shared_rows"
 KEY_HAZARDS = (
     MISSED_DELETE,
     IGNORED_DELETE,
@@ -177,6 +182,8 @@ KEY_HAZARDS = (
     UNREADABLE_KEYS,
     RESTARTED_POSITIONS,
     INHERITED_VALUES,
+    DIFFERS_FROM_TABLE,
+    SHARED_ROWS,
     FLAGGED_ROW,
 )
 

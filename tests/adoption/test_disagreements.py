@@ -158,12 +158,12 @@ def test_without_a_trial_the_applied_input_stops_the_adoption_until_it_is_accept
 @pytest.mark.parametrize(
     ("options", "problem"),
     [
-        ({"accept_differences": True}, "takes no accept_differences without a source"),
+        ({"accept_differences": "no"}, "accept_differences is 'no'"),
         ({"accept_differences": True, "source": "./in", "trial": True}, "accept_differences applies to the switch"),
         ({"accept_differences": "no", "source": "./in"}, "accept_differences is 'no'"),
     ],
 )
-def test_differences_are_accepted_only_in_a_switch(lake, table, options, problem):
+def test_differences_are_accepted_only_with_a_flag_and_not_in_a_trial(lake, table, options, problem):
     Path("in").mkdir()
     with pytest.raises(InvalidRequest, match=problem):
         lake.adopt("orders", "./orders", key_columns="id", **options)

@@ -25,12 +25,14 @@ def forget_the_hash(rows):
 
 
 MASKING = Job("id BIGINT, qty BIGINT, rev BIGINT", UPSERT, {"order_by": "rev", "transform": hash_qty}, days=INSERTS)
+# Without a stated position, the search for it would stop at the differing rows.
+FORGETFUL = {"transform": forget_the_hash, "starting_version": 1}
 
 
 @pytest.mark.parametrize(
     ("feed", "mistake"),
     [
-        pytest.param(Bronze, {"transform": forget_the_hash}, marks=pytest.mark.required, id="function"),
+        pytest.param(Bronze, FORGETFUL, marks=pytest.mark.required, id="function"),
         pytest.param(Folder, {"transform": None, "sync": True}, id="dumps_without_the_function"),
     ],
 )
@@ -52,7 +54,7 @@ def test_without_a_trial_a_missing_hash_stops_the_adoption(lake, tmp_path, feed,
 
 def test_a_trial_that_has_seen_no_change_does_not_get_past_a_missing_hash(lake, tmp_path):
     with open_shop(Case(MASKING, Bronze, {}), lake, tmp_path) as (lake, feed, table, production):
-        options = list_options(MASKING, feed) | {"transform": forget_the_hash}
+        options = list_options(MASKING, feed) | FORGETFUL
         lake.adopt("orders", table, **options, trial=True)
         with pytest.raises(GateFailed, match=r"not written any row alike.* in qty \(6\)"):
             lake.adopt("orders", table, **options)
@@ -64,7 +66,7 @@ def test_the_first_run_of_a_declared_source_stops_at_a_missing_hash(lake, tmp_pa
         lake.adopt("orders", table, key_columns="id", order_by="rev")
         before = read_rows(lake.spark, production)
         feed.send(2, INSERTS[2])
-        config = {"topics": {"orders": {"sources": [{"table": feed.location}]}}}
+        config = {"topics": {"orders": {"sources": [{"table": feed.location, "starting_version": 1}]}}}
         with pytest.raises(InvalidRequest, match=r"differs from the table in qty \(6\)") as stop:
             lake.run(config)
         assert read_rows(lake.spark, production) == before
@@ -77,6 +79,8 @@ def test_a_job_that_matches_on_another_column_stops_the_switch_and_the_adoption(
     job = Job("id BIGINT, qty BIGINT", UPSERT, days=INSERTS)
     with open_shop(Case(job, Bronze, {}), lake, tmp_path) as (lake, feed, table, production):
         options = list_options(job, feed) | {"key_columns": "qty"}
+        with pytest.raises(GateFailed, match=r"start again with key_columns='id'\. Nothing"):
+            lake.adopt("orders", table, key_columns="qty")
         with pytest.raises(GateFailed, match="the job matches on id"):
             lake.adopt("orders", table, **options)
         lake.adopt("orders", table, **options, trial=True)

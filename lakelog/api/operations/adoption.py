@@ -19,6 +19,8 @@ from lakelog.api.operations.topics.starting_over import delete_for_adoption
 from lakelog.api.topic import Topic
 from lakelog.checks import adopted_keys
 from lakelog.checks.column_defaults import DEFAULT
+from lakelog.comparison.merge_history.commits import read_job_history
+from lakelog.comparison.merge_history.review import require_applied, review_key
 from lakelog.errors import NOTHING_WRITTEN, InvalidConfig, InvalidRequest, Refused
 from lakelog.log.loads import Appends
 from lakelog.metadata.adoption import ADOPTION_LOAD_PREFIX, Takeover
@@ -61,6 +63,7 @@ def adopt(
     source_types: Mapping[str, str] | None = None,
     publish_to: str | None = None,
     prepare: Callable[[Topic], None] | None = None,
+    checks_key: bool = False,
 ) -> Adopted:
     """Adopt a table. See `Lake.adopt`.
 
@@ -69,6 +72,7 @@ def adopt(
         publish_to: Another value for ``publish.table``. The topic then starts from the table's rows, and never writes
             to that table.
         prepare: Called once the topic has the rows, and before any table is claimed or published.
+        checks_key: Stop if the table's history shows that the old job matches rows on other columns.
     """
     check_topic_name(name)
     lifecycle.validate_partitions(partitions)
@@ -109,6 +113,9 @@ def adopt(
         dry_run=dry_run,
         notes=notes,
     )
+    if checks_key and topic is None:
+        history = read_job_history(existing.definition, existing.version, after=existing.version)
+        require_applied(review_key(history, list(map(to_topic_name, existing.keys))), name, effect=NOTHING_WRITTEN)
     if dry_run:
         return result
     topic = topic or _create(context, name, existing, destination, partitions, stored)

@@ -48,6 +48,7 @@ class TopicRules:
         deletes_absent_keys: A key that leaves the source is deleted.
         only_inserts: Every value column is insert-only.
         flag: The column that flags deleted rows, if the topic has soft deletes.
+        has_sources: Its input is known, so it can have a trial.
     """
 
     keys: Sequence[str]
@@ -62,6 +63,7 @@ class TopicRules:
     deletes_absent_keys: bool = False
     only_inserts: bool = False
     flag: str | None = None
+    has_sources: bool = True
 
 
 class Finding(NamedTuple):
@@ -129,7 +131,8 @@ class Judge:
         lacks_key = not set(_fold(keys)) <= set(_fold(list_names(self._statement.on)))
         is_part_of_key = is_plain and set(_fold(matched)) < set(_fold(keys))
         if matched and (is_part_of_key or (writes_rows and lacks_key)):
-            restart = _spell_restart(key_columns=",".join(matched))
+            spell = _spell_restart if self._rules.has_sources else spell_options
+            restart = spell(key_columns=",".join(matched))
             problem = f"lakelog keeps a row for each {', '.join(keys)}, and the job matches on {', '.join(matched)}."
             return [Finding(NOT_APPLIED, f"{problem} To match rows as the job does, start again with {restart}.")]
         return [UNCHECKED]

@@ -111,7 +111,7 @@ def review_key(history: JobHistory, keys: Sequence[str]) -> Review:
     judged = []
     for statement in history.statements:
         if statement.on is not None:
-            findings = Judge(statement, TopicRules(keys), history.columns).judge_join()
+            findings = Judge(statement, TopicRules(keys, has_sources=False), history.columns).judge_join()
             judged.append(_Judged(statement.version, statement.format_join(), findings))
     return Review(clauses=[item.describe() for item in judged])
 

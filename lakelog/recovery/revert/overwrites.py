@@ -7,14 +7,17 @@ rows of that batch are in the log only once, as part of the bad load. The log do
 from __future__ import annotations
 
 from lakelog.log.source_positions import TableVersion
+from lakelog.model.acceptance import Binding
+from lakelog.model.hazards import Hazard
+from lakelog.model.input_settings import SHARED_ROWS
 from lakelog.recovery.revert.target import Target
 
 # The number of versions that a warning names.
 MAX_NAMED = 5
 
 
-def describe_later_overwrites(target: Target) -> list[str]:
-    """Return a warning for each table whose overwrite, after a reverted version, was loaded only in part."""
+def find_later_overwrites(target: Target) -> list[Hazard]:
+    """Return a hazard for each table whose overwrite, after a reverted version, was loaded only in part."""
     appends = target.appends
     records = {load.id: load.records for load in appends.list_loads()}
     reverted = {part.batch for part in target.ranges}
@@ -26,10 +29,16 @@ def describe_later_overwrites(target: Target) -> list[str]:
             overwrites.setdefault(entry.source, [])
         elif entry.source in overwrites and records.get(entry.batch, 0) < position.written:
             overwrites[entry.source].append(f"version {position.version}")
-    return [
-        f"The {source} was overwritten after the reverted load, in {', '.join(versions[:MAX_NAMED])}. Rows that an"
-        " overwrite repeats are not loaded again, so the revert also removes the rows that a corrected batch shares"
-        " with the reverted one. If those rows should stay, append them to that table again."
-        for source, versions in overwrites.items()
-        if versions
-    ]
+    hazards = []
+    for source, versions in overwrites.items():
+        if versions:
+            hazard = Hazard(
+                f"The {source} was overwritten after the reverted load, in {', '.join(versions[:MAX_NAMED])}. Rows that"
+                " an overwrite repeats are not loaded again, so the revert also removes the rows that a corrected batch"
+                " shares with the reverted one. If those rows should stay, append them to that table again.",
+                kind=SHARED_ROWS,
+                fix="Do that first, then accept the revert, and repeat it.",
+                binding=Binding(" ".join([source, *sorted(reverted)])),
+            )
+            hazards.append(hazard)
+    return hazards

@@ -22,8 +22,11 @@ from lakelog.log.append import AppendOptions
 from lakelog.metadata.adoption import Takeover
 from lakelog.metadata.ignored_columns import IgnoredColumns
 from lakelog.metadata.tail import read_log_end
+from lakelog.model.acceptance import Binding
 from lakelog.model.config import INSERT_ONLY_COLUMNS, KEPT_COLUMNS
+from lakelog.model.hazards import Hazard, apply_policy
 from lakelog.model.hints import locate_source_option, name_invocation, name_option, spell_option, spell_source_option
+from lakelog.model.input_settings import DIFFERS_FROM_TABLE
 from lakelog.model.names import format_json_key
 from lakelog.model.results.previews import ColumnDifferences
 from lakelog.model.spark_functions import F
@@ -232,6 +235,9 @@ class _Steps:
                 name="SOURCE_DIFFERS",
                 columns=found.columns,
             )
+        binding = Binding(f"{self.context.uuid} {self.source.identity}")
+        hazard = Hazard(problem, kind=DIFFERS_FROM_TABLE, binding=binding, always_stops=True)
+        apply_policy(self.context.log, {hazard: 0})
 
     def _read_applied(self, position: Position) -> DataFrame | None:
         try:

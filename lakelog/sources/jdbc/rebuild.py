@@ -171,7 +171,7 @@ def _finish(lake: BaseLake, temporary: str) -> None:
 def _copy(lake: BaseLake, old: str, new: str, **options: Any) -> Topic:
     # They are about what stays with the old name, such as the quality suites.
     with omit_warnings(about=[old]):
-        return copying.copy_topic(lake._context, old, new, **options)
+        return copying.copy_topic(lake._context, old, new, is_replica=True, **options)
 
 
 def _format_side(side: str, topic: Topic, renamed: Mapping[str, str], retyped: Mapping[str, DataType]) -> str:

@@ -37,6 +37,7 @@ def play_folder(lake, folder):
     shop = Shop(lake, folder)
     restored = shop.topic.restore(shop.good)
     revert, accept = require_stop(lambda: shop.run(4), "removed d2.csv, d3.csv, which would now be loaded again")
+    assert require_stop(lambda: lake.copy_topic("orders", "copy"), "the copy would load again") == [revert, accept]
     shop.assert_publishes(1)
     assert restored.keep_out == [revert] and restored.accept[0] in accept
     follow(lake, revert)

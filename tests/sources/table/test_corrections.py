@@ -2,7 +2,7 @@
 
 import pytest
 
-from lakelog import Lake, LakelogWarning
+from lakelog import InvalidRequest, Lake, LakelogWarning
 from lakelog.sources.append import append_from
 from lakelog.sources.table import TableSource
 from tests.job.catalogs import create_schema
@@ -40,17 +40,22 @@ def test_an_appended_batch_is_corrected_in_a_protected_catalog_over_spark_connec
         assert bronze.read_published() == {1: 10}
 
 
-def test_a_revert_after_the_correction_warns_and_the_advice_works(lake, tmp_path):
+def test_a_revert_after_the_correction_stops_and_the_advice_works(lake, tmp_path):
     table = ForeignTable(tmp_path / "raw")
     for batch in ({1: 10, 2: -1}, {1: 10}, {3: 30}):
         table.write(batch, mode="overwrite")
     topic = create_topic(lake)
     source = TableSource(str(table.path), starting_version=0, removed_rows="ignore")
     append_from(topic, [source])
-    for dry_run in (True, False):
-        with pytest.warns(LakelogWarning, match=r"raw was overwritten .* in version 1\. .* append them"):
-            topic.revert("raw@v0", dry_run=dry_run)
+    finding = r"raw was overwritten .* in version 1\. .* append them"
+    with pytest.warns(LakelogWarning, match=finding):
+        topic.revert("raw@v0", dry_run=True)
+    with pytest.raises(InvalidRequest, match=finding) as stop:
+        topic.revert("raw@v0")
     table.write({1: 10})
+    topic.resume(accept=stop.value.details["accept"])
+    with pytest.warns(LakelogWarning, match=finding):
+        topic.revert("raw@v0")
     assert load(topic, source) == {1: 10, 3: 30}
 
 

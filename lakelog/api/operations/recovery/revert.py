@@ -16,6 +16,7 @@ from lakelog.log.loads import Appends
 from lakelog.log.state import require_writable
 from lakelog.metadata import snapshot_registry
 from lakelog.metadata.progress import open_silver
+from lakelog.model.hazards import apply_policy
 from lakelog.model.hints import spell_option
 from lakelog.model.loads import Reverted
 from lakelog.model.retry import Attempts
@@ -24,7 +25,7 @@ from lakelog.model.text import format_count
 from lakelog.model.warning import warn
 from lakelog.recovery.revert import entries, filled_columns, steps
 from lakelog.recovery.revert.changes import KINDS, Changes, compute_changes
-from lakelog.recovery.revert.overwrites import describe_later_overwrites
+from lakelog.recovery.revert.overwrites import find_later_overwrites
 from lakelog.recovery.revert.periods import count_changed_periods
 from lakelog.recovery.revert.target import Target, choose, list_revertible
 
@@ -49,7 +50,8 @@ def revert_loads(context: TopicContext, names: Sequence[str], *, dry_run: bool, 
         if not target.ranges and not entries.plan_entries(target, reload=reload):
             return replace(result, epoch=state.end.epoch, dry_run=dry_run, repeated=True)
         changes = compute_changes(log, state, target) if target.ranges else None
-        for text in describe_later_overwrites(target):
+        hazards = dict.fromkeys(find_later_overwrites(target), 0)
+        for text in hazards if dry_run else apply_policy(log, hazards):
             warn(text, subject=log.name)
         if dry_run:
             samples = changes.collect_samples(log) if changes else []

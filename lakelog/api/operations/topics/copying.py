@@ -29,7 +29,9 @@ from lakelog.metadata.tail import LogEnd
 from lakelog.model.arguments import validate_settings
 from lakelog.model.column_settings import rename_listed_columns
 from lakelog.model.config import TopicConfig, parse
-from lakelog.model.hints import command_hint
+from lakelog.model.hazards import Hazard, apply_policy
+from lakelog.model.hints import command_hint, spell_command
+from lakelog.model.input_settings import RESTORED_INPUT
 from lakelog.model.mapping import RowMapping
 from lakelog.model.names import TableRef, check_topic_name
 from lakelog.model.ordering import OrderingRule
@@ -42,6 +44,7 @@ from lakelog.publishing import surviving_periods, target
 from lakelog.publishing.ownership import Predecessor
 from lakelog.publishing.publish import require_publishable
 from lakelog.quality import quarantine, suite_loader
+from lakelog.recovery.restore.hold import list_names, read_hold
 from lakelog.storage import frames, table_properties
 from lakelog.storage.lock import table_lock
 from lakelog.storage.table_properties import COMMENTS, COPIED, IDENTITY, PREFIX
@@ -59,10 +62,12 @@ def copy_topic(
     config: Mapping[str, Any] | None = None,
     take_published: bool = False,
     reserved: TableRef | None = None,
+    is_replica: bool = False,
 ) -> Topic:
     """Create the new log, merge it, register the topic, and move the published table. A repeat completes the steps.
 
     ``reserved`` is a table that the caller will make the copy's published one. It may have the copy's name.
+    ``is_replica`` means that a database feeds the topic, so that no restore holds its input.
     """
     check_topic_name(name)
     if partitions is not None:
@@ -85,6 +90,8 @@ def copy_topic(
             if name in context.table.topics():
                 create.require_no_orphaned_data(context.spark, context.root, name)
             create.require_names_available(context.spark, context.root, name, reserved)
+            if not is_replica:
+                _require_unheld(old)
             audited = _audit_original(old) if take_published and _is_audited_table(old) else None
             _create_log(
                 old, name, reshaping, partitions or old.partitions, changes, request, take_published=take_published
@@ -108,6 +115,21 @@ def copy_topic(
         version = _require_audited_rows(old, topic._context, audited)
         publishing.take_over(topic._context, old, reshaping.trace_renames(old.log), version=version)
     return topic
+
+
+def _require_unheld(old: TopicContext) -> None:
+    """Stop if a restore holds input. The copy would not know of that, and its first run would load it."""
+    hold = read_hold(old.log, old.read_end(), old.properties)
+    if hold is not None and hold.is_in_force(old.log):
+        first = list_names(hold.entries[0])[0]
+        hazard = Hazard(
+            f"A restore of {old.name} holds input that the copy would load again, starting with {first}.",
+            kind=RESTORED_INPUT,
+            fix=f"First revert the bad one, as in `{spell_command('revert', old.name, first)}`, or correct it and run.",
+            binding=hold.binding,
+            always_stops=True,
+        )
+        apply_policy(old.log, {hazard: 0})
 
 
 def _is_audited_table(context: TopicContext) -> bool:
