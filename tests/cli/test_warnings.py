@@ -118,8 +118,8 @@ def test_append_from_standard_input_warns_of_a_failed_rule(expect, cli, tmp_path
 def test_warnings_about_dumps(expect):
     expect(f"{CREATE} --order-by rev")
     for day in (1, 2):
-        write(f"in/{day}.csv", "id,item,rev", *(f"{key},bolt,{day}" for key in range(12)))
-    expect("run t", "If each file holds the whole table")
+        write(f"in/{day}.csv", "id,item,rev", *(f"{key},bolt,{day}" for key in range(day - 2, 12)))
+    expect("run t", "2.csv looks like a full dump")
     write("dump.csv", "id,item,rev", "1,old,0", *(f"{key},bolt,2" for key in range(2, 12)))
     expect("sync t dump.csv", "the table has a later version")
     expect(f"append t {write('again.csv', 'id,item,rev', '0,bolt,2')}", "brings back 1 deleted key")

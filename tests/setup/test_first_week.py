@@ -85,18 +85,12 @@ def test_inferred_types_follow_later_files_in_a_catalog(spark, cli):
 
 
 @pytest.mark.long
-def test_dumps_are_reported_once_and_then_synced(spark, cli):
+def test_dumps_stop_and_are_then_synced(spark, cli):
     write_dump("1.csv", 0)
     succeed(cli, "init t ./in --key-columns id")
     assert "full dump" not in succeed(cli, "run --all")
     write_dump("2.csv", 1)
-    assert "2.csv looks like a full dump: it repeats 199 of 200 keys of 1.csv" in succeed(cli, "run --all")
-    write_dump("3.csv", 2)
-    assert "full dump" not in succeed(cli, "append t")
-    for path in Path("in").iterdir():
-        path.unlink()
-    write_dump("4.csv", 3)
-    assert "it repeats 199 of 202 keys of the topic" in succeed(cli, "append t")
+    assert "2.csv looks like a full dump: it has 199 of 200 live keys" in " ".join(cli("run --all").err.split())
 
     config = Path("lakelog.toml")
     config.write_text(config.read_text().replace('"./in"', '"./in", sync = true'))

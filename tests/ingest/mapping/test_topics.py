@@ -36,7 +36,8 @@ def test_dms_directory_takes_the_full_load_first(lake, cli, dms):
     assert cli(command).code == 0
     assert read_latest(topic, "id", "item") == [(1, "bolt-v2"), (3, "pin")]
     (dms / "LOAD00000002.parquet").write_bytes((dms / "LOAD00000001.parquet").read_bytes())
-    assert "A LOAD file arrived after change files" in cli(command).err
+    assert "LOAD00000002.parquet arrived after change files" in " ".join(cli(command).err.split())
+    assert read_latest(topic, "id", "item") == [(1, "bolt-v2"), (3, "pin")]
 
 
 @pytest.mark.long

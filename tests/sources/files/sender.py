@@ -185,6 +185,9 @@ def play(sender, topic, incidents):
             for attempt in itertools.count():
                 if (message := topic.run()) is None:
                     break
+                # The folder's clock is in the past, so a real run takes a slow upload for a stalled one.
+                if incident.__name__ == "upload_slowly" and re.search("cut_file|incomplete_dump", message):
+                    break
                 assert attempt < 2, message
                 stops.append(message)
                 follow_advice(sender, topic, message)

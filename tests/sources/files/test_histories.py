@@ -100,6 +100,7 @@ def test_changes_on_a_disk(init, cli):
     folder.write("12-30-2025.csv", b"id,qty\n1,1\n")
     folder.write("12-30-2025.csv.md5", b"d41d8cd9")
     project = init()
+    assert cli("topic configure t input.hazards.allowed=cut_file").code == 0
     folder.write("01-01-2026.csv", b"id,qty\n1,3\n2,12")
     folder.write("01-02-2026.csv", b"id,qty\n1,4,4\n")
     assert 'exclude = ["01-02-2026.csv"]' in project.run()
@@ -127,6 +128,8 @@ def test_dumps_in_parts_on_a_disk(init, cli):
 
     sender.folder.write("2026-02-01/part-00000.csv", b"id,qty\n1,1\n")
     sender.folder.write("2026-02-01/part-00001.csv", b"id,qty\n2,2\n")
+    for part in Path("in/2026-02-01").iterdir():
+        part.touch()
     assert "waiting for 2026-02-01/*" in " ".join(cli("status t").out.split())
     sender.folder.write("2026-02-01/_SUCCESS", b"")
     assert cli(project.run().split("`")[1].removeprefix("lakelog ")).code == 0
@@ -152,7 +155,8 @@ def test_whole_dumps_that_are_named_like_parts_are_not_mixed(init):
 @pytest.mark.long
 def test_upload_that_was_cut_within_a_key(init):
     folder = DiskFolder()
-    folder.write("d1.csv", b"qty,id\n1,12\n")
+    # This sender writes no final line break, so nothing shows the cut.
+    folder.write("d1.csv", b"qty,id\n1,12")
     project = init()
     folder.write("d2.csv", b"qty,id\n2,5\n2,12")
     folder.write("d3.csv", b"qty,id\n3,5\n")
@@ -162,27 +166,30 @@ def test_upload_that_was_cut_within_a_key(init):
 
 
 @pytest.mark.long
-def test_cut_upload_loads_with_a_warning_if_its_start_cannot_be_reverted(lake, monkeypatch):
+def test_cut_upload_stops_if_its_start_cannot_be_reverted(lake, monkeypatch):
     topic = lake.create_topic("t", key="id BIGINT", value="qty BIGINT")
     source = DirectorySource(os.path.abspath("in"))
     folder = DiskFolder()
-    folder.write("d1.csv", b"qty,id\n1,5\n")
+    folder.write("d1.csv", b"qty,id\n1,5")
     folder.write("d2.csv", b"qty,id\n2,12")
     with monkeypatch.context() as patch:
         # Early releases did not record the file of each record.
         patch.setattr(staging, "_list_files", lambda counts: ())
         assert len(source.append(topic).batches) == 1
     folder.write("d2.csv", b"qty,id\n2,1275\n")
-    with pytest.warns(LakelogWarning, match="Look for a row whose key was cut short"):
+    with pytest.raises(LakelogError, match="A row whose key was cut short may stay") as stopped:
+        source.append(topic)
+    topic.resume(accept=stopped.value.details["accept"])
+    with pytest.warns(LakelogWarning, match="cut short"):
         source.append(topic)
     assert dict(topic.latest(fresh=True).select("id", "qty").collect()) == {5: 1, 12: 2, 1275: 2}
 
 
 @pytest.mark.long
-def test_last_file_to_arrive_wins_with_order_by_none(init):
+def test_last_file_to_arrive_wins_on_request(init):
     folder = DiskFolder()
     folder.write("2026-01-03.csv", b"id,qty\n1,3\n")
-    project = init("--order-by none")
+    project = init("--order-by none --file-order arrival")
     assert project.run() is None
     folder.write("2026-01-02.csv", b"id,qty\n1,2\n")
     assert (project.run(), project.rows) == (None, {1: 2})

@@ -75,6 +75,9 @@ def test_key_update_overwrite_and_restore_under_column_ordering(lake, spark, tmp
     spark.sql(f"INSERT OVERWRITE {table} VALUES (2, 'c', 1), (9, 'c', 1)")
     assert replicate(topic, source) == [(2, "c"), (9, "c")]
     spark.sql(f"RESTORE TABLE {table} TO VERSION AS OF 2")
+    with pytest.raises(InvalidRequest, match=r"restored to version 2.*revert\('[^']*src@v3'"):
+        append_from(topic, [source])
+    topic.revert("src@v3")
     assert replicate(topic, source) == [(1, "b"), (2, "b")]
     assert append_from(topic, [source])[0].batches == []
 
@@ -110,7 +113,7 @@ def test_catalog_table_of_records(lake, spark, tmp_path, select):
     )
     try:
         spark.sql("DELETE FROM default.feed WHERE key = 'a'")
-        source = TableSource("default.feed", starting_version=0, mapping=RowMapping.of(select))
+        source = TableSource("default.feed", starting_version=0, removed_rows="delete", mapping=RowMapping.of(select))
         topic = lake.create_topic("items", key="STRING", value="STRING")
         assert replicate(topic, source, ("key", "value")) == [("b", "y")]
     finally:

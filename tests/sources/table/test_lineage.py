@@ -42,7 +42,7 @@ def test_nightly_replacement_with_a_feed_gains_a_column(lake, spark, tmp_path):
         spark.sql(f"CREATE OR REPLACE TABLE delta.`{tmp_path}/raw` USING delta TBLPROPERTIES ({FEED}) AS VALUES {rows}")
 
     rebuild("(1, 10), (2, 20) AS t(id, qty)")
-    config = lake.init("t", tmp_path / "raw", key_columns="id", order_by="none")
+    config = lake.init("t", tmp_path / "raw", key_columns="id", order_by="none", removed_rows="delete")
     lake.run(config)
     rebuild("(2, 21), (3, 30) AS t(id, qty)")
     rebuild("(2, 21, 'a'), (4, 40, 'b') AS t(id, qty, note)")
@@ -71,7 +71,7 @@ def test_renamed_source_deletes_missed_keys_and_a_recreated_table_stops(lake, tm
     table = ForeignTable(tmp_path / "raw")
     table.write({1: 10, 2: 20})
     topic = create_topic(lake)
-    source = TableSource(str(table.path))
+    source = TableSource(str(table.path), removed_rows="delete")
     append_from(topic, [source])
     table.delete("id = 1")
     assert load(topic, replace(source, name="again")) == {2: 20}

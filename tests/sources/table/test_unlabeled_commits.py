@@ -32,5 +32,5 @@ def test_only_a_real_append_is_read_as_one(lake, tmp_path, deletion_vectors):
     with pytest.raises(Refused, match="reload_without_feed") as refused:
         append_from(topic, [TableSource(str(table), starting_version=0)])
     assert (refused.value.details["version"], refused.value.details["taken"]["records"]) == (2, 3)
-    append_from(topic, [TableSource(str(table), reload_without_feed=True)])
+    append_from(topic, [TableSource(str(table), reload_without_feed=True, removed_rows="delete")])
     assert sorted(topic.latest(fresh=True).select("id", "v").collect()) == [(2, "b"), (3, "c")]
