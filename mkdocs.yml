@@ -52,6 +52,7 @@ nav:
       - guides/monitoring.md
       - guides/stops.md
       - guides/recovery.md
+      - guides/backfill.md
       - guides/snapshots.md
       - guides/compaction.md
       - guides/sizing.md

@@ -46,6 +46,7 @@ PROPERTY_FORMATS = {
     "_parse_words": "Words",
     "_parse_columns": "Names with commas",
     "_parse_list": "JSON list",
+    "_parse_awaited": "JSON list",
     "_parse_object": "JSON object",
 }
 

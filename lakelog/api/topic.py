@@ -35,7 +35,7 @@ from lakelog.api.operations.compaction import cleaning, explain, truncation
 from lakelog.api.operations.recovery import integrity, republishing, restore, reverted_inputs
 from lakelog.api.operations.repair.plan import RepairPlan
 from lakelog.api.operations.repair.stages import repair_topic
-from lakelog.api.operations.topics import configuration
+from lakelog.api.operations.topics import configuration, reloading
 from lakelog.compaction.roll import roll
 from lakelog.errors import InvalidRequest, build_needs_spark_error
 from lakelog.ingest.identity import InputIdentity
@@ -1260,8 +1260,8 @@ class Topic(Discoverable):
                 reverts only that file, even if its load had others. A file that a restore has removed is kept out of
                 later runs.
             dry_run: Return the counts and sample rows without changing anything.
-            reload: Let their directory source load the files again at its next run, in their place in the order. This
-                also works for files that are already reverted.
+            reload: Let their directory source load the files again at its next run, in their place in the order. The
+                published table keeps their rows until then. This also works for files that are already reverted.
             publish: Then audit the latest table and update the published table. False leaves that to the next run.
 
         Returns:
@@ -1280,7 +1280,9 @@ class Topic(Discoverable):
         """
         republishing.check_option(publish)
         result = reverted_inputs.revert_inputs(self._context, loads, dry_run=dry_run, reload=reload)
-        return republishing.conclude(self._context, result, publish=publish)
+        if result.reloads and result.records and not dry_run:
+            reloading.hold(self._context, result.reloads)
+        return republishing.conclude(self._context, result, publish=publish and not result.reloads)
 
     @operation
     def snapshots(self) -> list[Snapshot]:

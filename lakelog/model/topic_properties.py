@@ -22,7 +22,7 @@ TOPIC_PREFIX = f"{PREFIX}topic."
 class Operation(enum.Enum):
     """An operation that gives a topic a new log."""
 
-    REPLACE = "replace"  # ``init --replace``, whose new topic has no records.
+    REPLACE = "replace"  # A backfill, whose new topic loads the sources again.
     COPY = "copy"  # ``topic copy``, which leaves the old topic in place.
     EXPORT = "export"  # An export and its import, perhaps into another lake.
     REBUILD = "rebuild"  # A replica's change of columns: two copies, which end under the old name.
@@ -127,6 +127,10 @@ def _parse_list(text: str) -> list[Any]:
     return stored
 
 
+def _parse_awaited(text: str) -> list[Any]:
+    return [] if text == "true" else _parse_list(text)
+
+
 def _parse_words(text: str) -> list[str]:
     return text.split()
 
@@ -169,9 +173,10 @@ IMPORTED = _declare("imported", _parse_words, replace=DROP, copy=DROP, export=DE
 #: Set on a rebuild's temporary topic: the old ``topic``, its ``uuid``, its ``published`` table's setting, and the table
 #: ``properties`` of the copy that replaces it.
 REBUILD_PLAN = _declare("rebuilds", _parse_object, replace=DROP, copy=DROP, export=DROP, rebuild=DROP, repair=KEEP)
-#: Set until a replacement has loaded its sources to their end. A copy made before that is just as incomplete.
-RELOADING = _declare("reloading", bool, replace=DERIVE, copy=KEEP, export=KEEP, rebuild=KEEP, repair=KEEP)
-#: By source, the version that a staging table had during the replacement. A repaired log is long past it.
+#: The files that `revert --reload` has taken out, and that the publish waits for. Release 0.10.0 and earlier set it to
+#: ``true`` until a replacement had loaded all its sources.
+RELOADING = _declare("reloading", _parse_awaited, replace=DROP, copy=KEEP, export=KEEP, rebuild=KEEP, repair=KEEP)
+#: By source, the version that a staging table had when a backfill began. A repaired log is long past it.
 TABLE_STARTS = _declare(
     "table.starts", _parse_object, replace=DERIVE, copy=KEEP, export=KEEP, rebuild=KEEP, repair=DROP
 )
@@ -182,10 +187,10 @@ HAS_REPLACED_ROWS = _declare("replaced.rows", bool, replace=DERIVE, copy=DROP, e
 
 #: From `Lake.init`: by the source's kind, the settings that the first call settled, and the last call's ``options``.
 SETTLED = _declare("init", _parse_object, replace=DERIVE, copy=KEEP, export=KEEP, rebuild=KEEP, repair=DROP)
-#: The source options that ``init`` wrote, and that a replacement therefore does not keep.
-STATED = _declare("stated.options", _parse_words, replace=DERIVE, copy=KEEP, export=KEEP, rebuild=KEEP, repair=KEEP)
-#: Tells ``input.hazards=fail`` in a setup's options from the same value as a starting point.
-GIVEN_HAZARDS = _declare("given.hazards", str, replace=KEEP, copy=KEEP, export=KEEP, rebuild=KEEP, repair=KEEP)
+#: Written by release 0.10.0 and earlier, and no longer read.
+STATED = _declare("stated.options", _parse_words, replace=DROP, copy=DROP, export=DROP, rebuild=DROP, repair=DROP)
+#: Written by release 0.10.0 and earlier, and no longer read.
+GIVEN_HAZARDS = _declare("given.hazards", str, replace=DROP, copy=DROP, export=DROP, rebuild=DROP, repair=DROP)
 #: One for each Delta source: whether its ``removed_rows`` was guessed or confirmed, and the value.
 REMOVED_ROWS = _declare("removed.rows.", _parse_words, replace=KEEP, copy=KEEP, export=KEEP, rebuild=KEEP, repair=KEEP)
 

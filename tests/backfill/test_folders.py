@@ -99,3 +99,33 @@ def test_an_undo_keeps_the_rows_reverts_and_erasures_since_the_switch(lake, tmp_
     assert project.backfill(undo=True, lost_rows="keep").set_back == []
     assert project.read() == [(2, 22), (4, 40), (7, 70)]
     assert project.topic.verify().ok
+
+
+def test_a_reloaded_file_is_one_commit_and_a_plain_revert_ends_the_wait_for_it(lake, tmp_path):
+    project = Project(lake, tmp_path / "in")
+    project.deliver("day1.csv", "1,1,a,10")
+    project.load("day2.csv", "2,1,b,20", "3,1,c,0")
+    version = project.read_version()
+    project.source["select"] = CENTS
+    project.topic.revert("day2.csv", reload=True)
+    with pytest.raises(Refused, match=r"has not loaded day2\.csv again"):
+        project.topic.publish()
+    project.run()
+    assert project.read_version() == version + 1
+    assert project.read_feed(version) == [(2, "update_postimage", 2000), (2, "update_preimage", 20)]
+
+    project.topic.revert("day2.csv", reload=True)
+    (project.folder / "day2.csv").unlink()
+    project.run()
+    project.topic.erase({"id": 3})
+    assert project.read() == [(1, 10), (2, 2000)]
+    project.topic.revert("day2.csv")
+    assert project.read() == [(1, 10)]
+
+
+def test_a_file_that_was_overwritten_since_its_load_keeps_the_rows_that_it_had(lake, tmp_path):
+    project = Project(lake, tmp_path / "in")
+    project.load("nightly.csv", "1,1,a,10", "2,1,b,20")
+    project.deliver("nightly.csv", "2,1,b,21")
+    project.backfill()
+    assert project.read() == [(1, 10), (2, 21)]

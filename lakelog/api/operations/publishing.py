@@ -44,6 +44,7 @@ def publish_topic(
             " in place of true.",
             setting=SETTING,
         )
+    reloading.finish_if_loaded(context)
     if reloading.is_reloading(context):
         if not overwrite:
             raise reloading.build_error(context)

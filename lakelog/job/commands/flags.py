@@ -167,7 +167,7 @@ class RevertFlags(Flags):
     """The options of ``revert``."""
 
     dry_run: bool = flag(False, "Show counts and sample rows, and change nothing.")
-    reload: bool = flag(False, "Let the next run load the files again, in their place in the order.")
+    reload: bool = flag(False, "Let the next run load the files again in their place, and publish only then.")
     no_publish: bool = flag(False, NO_PUBLISH)
 
 
