@@ -17,6 +17,7 @@ from lakelog.adoption.findings import add_findings, review_job
 from lakelog.adoption.mode import Mode
 from lakelog.api.operations import adoption
 from lakelog.api.operations.topics.starting_over import delete_for_adoption
+from lakelog.backfill import lost_periods
 from lakelog.checks.column_defaults import read_defaults
 from lakelog.comparison.merge_history.review import require_applied
 from lakelog.errors import GateFailed, InvalidRequest, Refused
@@ -33,7 +34,6 @@ from lakelog.model.topic_properties import ADOPTED_TABLE, UNSTORED_COLUMNS
 from lakelog.project.settings import Settings
 from lakelog.publishing import ownership, target
 from lakelog.publishing.adoption import count_rows, list_notes
-from lakelog.setup import lost_periods
 from lakelog.setup.setup_plan import Course, Section, Store
 from lakelog.setup.topic_setup import Dialog, SetupRequest
 from lakelog.sources.adoption import take_over
@@ -69,27 +69,25 @@ class Adoption(Course):
         """Take the columns from the table, and the source from a sample or from the trial."""
         self._draft = draft = Draft(self, request, self._options)
         self.is_repeated = draft.mode.is_repeated
-        self.properties = {**self.store.remember(request, draft.own_section, None), ADOPTED_TABLE: str(draft.table)}
+        self.properties = {**self.store.remember(request, draft.own_section), ADOPTED_TABLE: str(draft.table)}
         if draft.unstored:
             self.properties[UNSTORED_COLUMNS] = json.dumps(draft.unstored)
         return draft.section
 
-    def review(self, settings: Settings) -> list[str]:
+    def review(self, settings: Settings) -> None:
         """In a dry run, check the table's keys, and compare a trial with the table. Warn of lost periods."""
         draft = self._draft
         if draft.topic is not None and draft.mode is Mode.START_AGAIN:
             log = draft.topic.log
             count = functools.partial(lost_periods.count_lost_in_adoption, log, now=draft.topic.clock())
-            lost_periods.review_history(
-                log, count, ownership.find_owned(log.aim_at(HISTORY)), draft.request, self.dialog
-            )
+            review = lost_periods.Review(log.name, self.dialog.warn, draft.request.loses_history, draft.request.dry_run)
+            lost_periods.review_history(log, count, ownership.find_owned(log.aim_at(HISTORY)), review)
         if draft.request.dry_run:
             sources = settings.sources[draft.request.topic]
             result = self._preview(settings, sources)
             notes = [*result.notes, *draft.notes, *draft.left_out.describe()]
             result = replace(result, trial=str(draft.trial_table) if self._options.trial else None, notes=notes)
             self.result = add_findings(result, draft, sources, self.start_spark(draft.request))
-        return []
 
     def _preview(self, settings: Settings, sources: Sequence[Source]) -> Adopted:
         draft = self._draft

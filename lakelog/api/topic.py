@@ -1281,6 +1281,7 @@ class Topic(Discoverable):
         republishing.check_option(publish)
         result = reverted_inputs.revert_inputs(self._context, loads, dry_run=dry_run, reload=reload)
         if result.reloads and result.records and not dry_run:
+            # A run that came between the hold and the revert has found nothing to wait for.
             reloading.hold(self._context, result.reloads)
         return republishing.conclude(self._context, result, publish=publish and not result.reloads)
 

@@ -89,6 +89,8 @@ class Rebuild(Successor):
     def _build_beside(self, live: TopicContext) -> Backfilled:
         state = self._read_live(live)
         assert self.end is not None
+        if state is not None:
+            self.require_released(live)
         lost = LostInput(self.lake.open_topic(self.name), live, self.end, self.sources)
         changes = find_changes(live, self.sources)
         definition = staging.define(self.lake, self.name, self.declared, live, has_same_mapping=not changes.reasons)

@@ -34,7 +34,7 @@ from lakelog.model.topic_log import TopicLog
 from lakelog.model.topic_properties import ACCEPTED
 from lakelog.model.warning import warn
 from lakelog.publishing import columns, ownership, rows
-from lakelog.sources import checkouts
+from lakelog.sources import checkouts, held
 from lakelog.sources.append import append_from
 from lakelog.storage import table_properties, tables
 
@@ -98,6 +98,11 @@ class Successor(ABC):
             lake.open_registered(name)
             self.live = open_context(lake, name)
             self.sources = checkouts.keep_identities(self.live, sources)
+
+    def require_released(self, live: TopicContext) -> None:
+        """Stop if a restore holds input, which the other topic would load without the user's decision."""
+        if self.end is not None and self.end.epoch:
+            held.require_released(live, self.sources)
 
     @abstractmethod
     def prepare(self) -> Backfilled:

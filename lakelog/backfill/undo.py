@@ -55,6 +55,7 @@ class Undo(Successor):
         earlier = self._earlier = side_topics.open_earlier(live)
         state = read_topic_state(live.log, live.prepare_operation(dry_run=self.options.dry_run))
         self.end = state.end
+        self.require_released(live)
         staging.require_publishable(
             staging.Definition(earlier.types, earlier.partitions, earlier.settings, {}).plan_log(self.lake, self.name),
             live,

@@ -143,7 +143,7 @@ def append(work: RunContext, on_progress: ProgressCallback) -> StepResult:
         return StepResult(SKIPPED, why=why)
     # Take the digest first, so that it cannot cover anything that arrives too late for this run.
     work.schedule["sources"] = digest = _digest_sources(work)
-    # Only `append_from` ends the reload of a replaced topic.
+    # Only `append_from` ends the wait for input that is loaded again.
     may_skip = not reloading.is_reloading(work.reader._context)
     if may_skip and work.is_idle and digest is not None and digest == work.previous["schedule"].get("sources"):
         return _build_append_result([_clear(source) for source in work.recall("append")["report"]["sources"]], None)
@@ -364,7 +364,7 @@ def publish(work: RunContext, on_progress: ProgressCallback) -> StepResult | Non
     context = (work.started or work.reader)._context
     if reloading.is_reloading(context):
         log_warning("%s", reloading.build_error(context))
-        return StepResult(SKIPPED, why="the replaced topic is not loaded completely")
+        return StepResult(SKIPPED, why="some input has yet to be loaded again")
     # No guard protects these tables, so they are read only now, just before the publish.
     for _, table in published:
         commit_cache.watch(work.reader.log.spark, table)

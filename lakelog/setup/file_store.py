@@ -52,7 +52,7 @@ class FileStore(Store):
         """Return the file's section."""
         return dict(self.existing)
 
-    def remember(self, request: SetupRequest, section: Section, _: None = None) -> dict[str, str]:
+    def remember(self, request: SetupRequest, section: Section) -> dict[str, str]:
         """Return nothing, because the file has it all."""
         return {}
 

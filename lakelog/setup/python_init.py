@@ -163,7 +163,7 @@ class TopicStore(Store):
         location = {name: value for name, value in request.source_table.items() if name in LOCATION}
         return {**section, "sources": [{**location, **options}]}
 
-    def remember(self, request: SetupRequest, section: Section, _: None = None) -> dict[str, str]:
+    def remember(self, request: SetupRequest, section: Section) -> dict[str, str]:
         """Record what the choices and the sample have added to the source."""
         (source,) = section["sources"]
         return {SETTLED: _format_settled(request, source)}

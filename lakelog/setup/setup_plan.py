@@ -76,7 +76,7 @@ class Store(ABC):
         """Return the section that a replacement edits, which may be incomplete or empty."""
 
     @abstractmethod
-    def remember(self, request: SetupRequest, section: Section, _: None = None) -> dict[str, str]:
+    def remember(self, request: SetupRequest, section: Section) -> dict[str, str]:
         """Return the properties of the log that the next setup reads."""
 
     @abstractmethod
@@ -141,7 +141,7 @@ class Course(ABC):
         """Return the topic's section. Writes nothing."""
 
     @abstractmethod
-    def review(self, settings: Settings) -> object:
+    def review(self, settings: Settings) -> None:
         """Check the declared topic. Writes nothing."""
 
     def prepare(self, settings: Settings) -> None:

@@ -3,13 +3,14 @@
 from __future__ import annotations
 
 import logging
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 from dataclasses import replace
 from typing import Any
 
 from lakelog.api.binding.context import TopicContext
 from lakelog.api.operations.snapshots import expire_snapshots
-from lakelog.api.operations.topics.reloading import is_reloading
+from lakelog.api.operations.topics import side_erasure
+from lakelog.api.operations.topics.reloading import is_reloading, is_replaced
 from lakelog.api.operations.waiting_input import record_waiting
 from lakelog.erasure import erase, matching, progress, published, receipt, redaction
 from lakelog.erasure.matching import Matches
@@ -24,7 +25,7 @@ from lakelog.maintenance.transfer import export_registry
 from lakelog.metadata.tail import LogEnd, read_log_end
 from lakelog.model.hints import name_option, spell_command
 from lakelog.model.names import TableRef
-from lakelog.model.results import Erased
+from lakelog.model.results import Erased, Holder
 from lakelog.model.retry import Attempts
 from lakelog.model.text import format_count
 from lakelog.model.topic_properties import TAKEOVER
@@ -45,17 +46,39 @@ def erase_keys(context: TopicContext, key: Any, *, keys: Any, where: str | None,
         )
     end = context.prepare_operation(dry_run=dry_run)
     matches = _choose_keys(context, [key] if key is not None else keys, where)
+    # The earlier topic comes first, because a repeated condition no longer finds the keys that the live one has lost.
+    held_earlier = _erase_from_earlier(context, matches.keys, where, dry_run=dry_run)
     result = _erase_listed(context, matches.keys, end, dry_run=dry_run)
+    if not dry_run:
+        side_erasure.delete_staged(context)
     _warn_of_trial(context)
     unreached = _reach_sources(context, end, dry_run=dry_run) if matches.keys else []
     if not dry_run:
         _require_unpublished(result)
     return replace(
         result,
+        held=[*result.held, *held_earlier],
         matched=matches.keys if where is not None and dry_run else [],
         spared=matches.spared,
         unread_input=unreached,
     )
+
+
+def _erase_from_earlier(
+    context: TopicContext, keys: Sequence[Any], where: str | None, *, dry_run: bool
+) -> list[Holder]:
+    """Erase the keys, and any others that meet the condition, from the topic that the last backfill has replaced."""
+
+    def erase_chosen(earlier: TopicContext, choose: Callable[[], Sequence[Any]]) -> Erased:
+        end = earlier.prepare_operation(dry_run=dry_run)
+        return _erase_listed(earlier, choose(), end, dry_run=dry_run)
+
+    erasures: list[Callable[[TopicContext], Erased]] = []
+    if keys:
+        erasures.append(lambda earlier: erase_chosen(earlier, lambda: keys))
+    if where is not None:
+        erasures.append(lambda earlier: erase_chosen(earlier, lambda: matching.find_matches(earlier.log, where).keys))
+    return side_erasure.erase_from_earlier(context, erasures, dry_run=dry_run) if erasures else []
 
 
 def _require_unpublished(result: Erased) -> None:
@@ -95,7 +118,7 @@ def _choose_keys(context: TopicContext, keys: Any, where: str | None) -> Matches
         raise InvalidRequest(f"{name_option('where')} must be an SQL condition, got {where!r}.", effect=NOTHING_ERASED)
     if is_reloading(context):
         raise InvalidRequest(
-            f"{context.name} was replaced and has not loaded its sources yet, so a condition would miss rows.",
+            f"{context.name} has yet to load some input again, so a condition would miss rows.",
             effect=NOTHING_ERASED,
             fix=f"Run `{spell_command('run', context.name)}` first, or name the keys.",
         )
@@ -146,7 +169,7 @@ def _remove_rows(context: TopicContext, target: KeyDigests, occurrences: KeyOccu
         if attempts.is_retry:
             end = context.prepare_write(pin=True)
         intent = erase.begin(
-            context.log, target, occurrences.copies, end, is_reloading=is_reloading(context), now=context.clock()
+            context.log, target, occurrences.copies, end, is_reloading=is_replaced(context), now=context.clock()
         )
         if intent is not None:
             erase.finish(context.log, read_log_end(context.log, pin=True), intent, now=context.clock())

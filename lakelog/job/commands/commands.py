@@ -16,6 +16,7 @@ from lakelog.errors import InvalidRequest, LakelogError, NotReady
 from lakelog.ingest.options import KAFKA_OPTIONS
 from lakelog.job.commands.each_topic import TopicOutcomes, apply_to_topics, find_failure, list_topics
 from lakelog.job.commands.flags import (
+    BackfillFlags,
     CleanFlags,
     CompareFlags,
     EraseFlags,
@@ -85,6 +86,8 @@ def run_command(args: Namespace, signals: Signals | None = None) -> Outcome:
         read = settings.list_streams() if args.verb == "apply" else sources
         if args.verb == "compare" or (args.verb == "apply" and args.dry_run):
             read = settings.list_all_sources()
+        elif args.verb == "backfill":
+            read = list(settings.sources.get(args.topic, ()))
         lake = settings.with_sources(read).open_lake()
         with hints_for_topic(args.topic), print_activity(f"{args.verb}: running", lambda: lake.spark):
             return _COMMANDS[args.verb](JobContext(args, lake, sources, settings))
@@ -187,6 +190,10 @@ def _apply(work: JobContext) -> Outcome:
         return Outcome(apply_settings(work.lake, work.settings, work.given.topic, dry_run=work.given.dry_run).to_json())
     except LakelogError as error:
         return build_failure(error, report=error.results[0].to_json() if error.results else None)
+
+
+def _backfill(work: JobContext) -> Outcome:
+    return Outcome(BackfillFlags.of(vars(work.given)).backfill(work.lake, work.settings, work.given.topic).to_json())
 
 
 def _compare(work: JobContext) -> Outcome:
@@ -345,6 +352,7 @@ def _doctor(work: JobContext) -> Outcome:
 # ``run`` is dispatched separately, because it reports its own failure to open the lake.
 _COMMANDS: dict[str, Callable[[JobContext], Outcome]] = {
     "apply": _apply,
+    "backfill": _backfill,
     "append": _append,
     "merge": _merge,
     "snapshot": _snapshot,

@@ -29,6 +29,7 @@ COMMANDS = (
     "repair",
     "compare",
     "apply",
+    "backfill",
     "doctor",
 )
 EVERY_TOPIC = "process every topic of the lake instead of one"
@@ -128,6 +129,7 @@ def _build_parser() -> Parser:
     doctor.add_argument("--files-dir", help="a directory for sample files that the job and Spark can both access")
     doctor.set_defaults(topic=None)
 
+    add_command("backfill", "Build the topic again from lakelog.toml and switch to it, without asking.")
     apply = add_command("apply", "Create or update topics to match lakelog.toml. Never deletes.", topic=False)
     apply.add_argument("--topic", type=_require_nonempty, help="the topic name (default: all in lakelog.toml)")
     return parser

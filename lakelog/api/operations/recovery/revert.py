@@ -10,6 +10,7 @@ from typing import Any
 from lakelog.api.binding.context import TopicContext
 from lakelog.api.operations.consumers import read_active_offsets
 from lakelog.api.operations.inspection import read_snapshot_entries
+from lakelog.api.operations.topics import reloading
 from lakelog.errors import InvalidRequest
 from lakelog.latest.fresh import TopicState, read_topic_state
 from lakelog.log.loads import Appends
@@ -58,6 +59,8 @@ def revert_loads(context: TopicContext, names: Sequence[str], *, dry_run: bool, 
             periods = count_changed_periods(log, state, changes) if changes else None
             return replace(_add_counts(context, result, changes), samples=samples, periods=periods, dry_run=True)
 
+        if reload and changes:
+            reloading.hold(context, result.reloads)
         intent = steps.begin(log, target, state.end, now=context.clock(), reload=reload)
         if intent is None:
             continue

@@ -36,8 +36,9 @@ def is_replaced(context: TopicContext) -> bool:
 
 def hold(context: TopicContext, files: Collection[str]) -> None:
     """Hold back the publish until some files are loaded again."""
+    context.refresh()
     held = _list_files(context)
-    if target.is_published(context.log) and not is_replaced(context):
+    if target.is_published(context.log) and not is_replaced(context) and not set(files) <= set(held):
         _store(context, json.dumps(sorted({*held, *files})))
 
 
@@ -87,7 +88,8 @@ def _select_waiting(context: TopicContext, names: Sequence[str]) -> list[str]:
     waiting = {
         entry.name
         for entry in entries
-        if entry.is_reloading and not any(later.name == entry.name and later.revision > entry.revision for later in tried)
+        if entry.is_reloading
+        and not any(later.name == entry.name and later.revision > entry.revision for later in tried)
     }
     return sorted(waiting)
 
