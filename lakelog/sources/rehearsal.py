@@ -10,9 +10,10 @@ from lakelog.api.operations.appending.parsing import parse_input
 from lakelog.errors import InvalidRequest
 from lakelog.ingest.files.partitions import FileInDirectory
 from lakelog.ingest.inputs import fitting
-from lakelog.ingest.inputs.mapping import translate_mapping_errors
+from lakelog.ingest.inputs.mapping import parse_known_columns, translate_mapping_errors
 from lakelog.ingest.inputs.opening import FileOptions
 from lakelog.ingest.inputs.tabular import TabularInput
+from lakelog.ingest.messages.kafka import KafkaRecords
 from lakelog.ingest.request import RecordSource
 from lakelog.ingest.transforms.applying import open_records
 from lakelog.ingest.transforms.arguments import BoundFunction
@@ -84,7 +85,12 @@ def check_input(log: TopicLog, source: Source) -> bool:
                 inputs = _open_sample(log, source)
                 policy = "ignore"
             for opened in inputs:
-                parse_input(log, opened, source.mapping, policy)[1].rows.schema  # noqa: B018
+                if isinstance(opened, KafkaRecords):
+                    # A load would look up the keys of change events, in tables that may not exist yet.
+                    rows = parse_known_columns(opened, source.mapping, log.types)
+                else:
+                    rows = parse_input(log, opened, source.mapping, policy)[1].rows
+                rows.schema  # noqa: B018
                 has_sample = True
     return has_sample
 
