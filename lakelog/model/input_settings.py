@@ -73,6 +73,9 @@ COPIED_FILE = "copied_file"
 UNSYNCED_DUMP = "unsynced_dump"
 #: A dump has no rows, so every key is deleted. This needs confirmation under any policy.
 EMPTY_DUMP = "empty_dump"
+#: A dump would delete more than ``sync.max.delete.ratio`` of the rows, as a failed export does. This needs confirmation
+#: under any policy.
+MASS_DELETE = "mass_delete"
 #: A source's CSV file lacks the final line break that the last one had, so its last value may be cut short and later
 #: rows may be missing.
 CUT_FILE = "cut_file"
@@ -92,6 +95,7 @@ FILE_HAZARDS = (
     COPIED_FILE,
     UNSYNCED_DUMP,
     EMPTY_DUMP,
+    MASS_DELETE,
     CUT_FILE,
     INCOMPLETE_DUMP,
     UNREAD_FOLDER,

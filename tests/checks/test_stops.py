@@ -196,3 +196,16 @@ def test_a_late_partial_update_stops_if_its_value_is_lost(lake, write_file):
     assert topic.append(write_file("1.csv", "id,a,rev", "1,3,3"), partial=True).warnings == {}
     with pytest.raises(InvalidRequest, match="values for b are lost.* For example: id=1"):
         topic.append(write_file("2.csv", "id,b,rev", "1,3,3"), partial=True)
+
+
+def test_a_mass_delete_is_accepted_once(project, cli, spark):
+    project(orders=", sync = true")
+    deliver("orders/2026-01-01.csv", "id,v,n", *(f"{key},a,1" for key in range(9)))
+    deliver("orders/2026-01-02.csv", "id,v,n", "1,a,1", "2,a,1", "3,a,1")
+    deliver("orders/2026-01-03.csv", "id,v,n", "1,a,1")
+    first = cli("run orders")
+    assert first.code == 4 and "would delete 6 of 9 rows" in first.err, first
+    run_printed(cli, first.err, "--accept")
+    second = cli("run orders")
+    assert second.code == 4 and "would delete 2 of 3 rows" in second.err, second
+    assert [key for key, *_ in read_published(spark, "orders")] == [1, 2, 3]

@@ -18,7 +18,7 @@ from lakelog.api.operations.appending.parsing import parse_input
 from lakelog.checks import redelivery
 from lakelog.checks.known_keys import CurrentRows
 from lakelog.checks.sync import OUTCOMES, Difference, compare_dump
-from lakelog.errors import NOTHING_WRITTEN, InvalidRequest, Refused
+from lakelog.errors import NOTHING_WRITTEN, InvalidRequest, Refused, join_sentences
 from lakelog.ingest.files.name_dates import read_dump_time, split_date
 from lakelog.ingest.identity import expand_glob, normalize_path
 from lakelog.ingest.inputs.mapping import translate_mapping_errors
@@ -34,9 +34,9 @@ from lakelog.metadata.tail import LogEnd
 from lakelog.model.acceptance import never_stop
 from lakelog.model.derived import records_times
 from lakelog.model.equality import build_comparable_sql
-from lakelog.model.hazards import apply_policy
+from lakelog.model.hazards import Hazard, accept_hint, apply_policy, is_accepted
 from lakelog.model.hints import cli_hint, configure_hint
-from lakelog.model.input_settings import ALLOWED_HAZARDS, EMPTY_DUMP
+from lakelog.model.input_settings import ALLOWED_HAZARDS, EMPTY_DUMP, MASS_DELETE
 from lakelog.model.mapping import RowMapping
 from lakelog.model.results import Appended, Synced
 from lakelog.model.spark_functions import F
@@ -93,7 +93,7 @@ def sync_dump(
         advice = "If the dump is complete, " + choose_hint(
             "call sync() with confirm=True.", "repeat the command with --confirm."
         )
-    comparer = _DumpComparer(context, confirm, dry_run, advice)
+    comparer = _DumpComparer(context, confirm, dry_run, advice, is_of_source=isinstance(token, SourceToken))
     if dry_run:
         end = context.prepare_operation(dry_run=True)
         opened = append.open_source(context, source, files, mapping)
@@ -207,6 +207,7 @@ def sync_rows(
     """
     is_confirmed = confirm or narrow is not None
     comparer = _DumpComparer(context, is_confirmed, False, advice, narrow=narrow, describe_risk=describe_risk)
+    comparer.is_of_source = isinstance(token, SourceToken)
 
     def rewrite(log: TopicLog, dump: Request, end: LogEnd, now: int) -> Request:
         request = comparer(log, dump, end, now)
@@ -254,10 +255,29 @@ class _DumpComparer:
     end: LogEnd | None = None
     dump_time: datetime.datetime | None = None
     unused_dates: Sequence[str] = ()
+    is_of_source: bool = False
 
     @property
     def counts(self) -> dict[str, int]:
         return dict.fromkeys(OUTCOMES, 0) if self.difference is None else self.difference.counts
+
+    def _require_accepted(self, log: TopicLog, risk: str) -> None:
+        """Stop at a mass delete under any policy, unless the user has accepted or allowed it."""
+        is_empty = self.counts["deleted"] == sum(self.counts.values())
+        hazard = Hazard(risk, kind=EMPTY_DUMP if is_empty else MASS_DELETE)
+        if hazard.kind in log.config.names(ALLOWED_HAZARDS) or is_accepted(log, hazard):
+            return
+        ids = [hazard.build_id()]
+        # A direct sync has ``confirm`` instead.
+        once = f"To let the source load only this dump, run {accept_hint(log.name, ids)}." if self.is_of_source else ""
+        raise Refused(
+            f"{log.name}: {risk}",
+            effect=NOTHING_WRITTEN,
+            fix=join_sentences(self.advice, once),
+            name="SYNC_UNCONFIRMED",
+            counts=self.counts,
+            accept=ids,
+        )
 
     def __call__(self, log: TopicLog, dump: Request, end: LogEnd, now: int) -> Request:
         with tables.translate_errors(log.name), tables.translate_input_errors():
@@ -277,14 +297,9 @@ class _DumpComparer:
             warnings[DROPPED_ROWS.format(format_count(dump.dropped_rows, "row"))] = self.counts["deleted"]
         if not self.confirm and (risk := (self.describe_risk or _describe_risk)(log, self.difference)):
             if not self.dry_run:
-                raise Refused(
-                    f"{log.name}: {risk}",
-                    effect=NOTHING_WRITTEN,
-                    fix=self.advice,
-                    name="SYNC_UNCONFIRMED",
-                    counts=self.counts,
-                )
-            warnings[f"This sync needs confirmation: {risk} {self.advice}"] = 0
+                self._require_accepted(log, risk)
+            else:
+                warnings[f"This sync needs confirmation: {risk} {self.advice}"] = 0
         if self.difference.tied and not self.dry_run and TIED_DELETES not in self.context.properties:
             redelivery.enable_check(log, TIED_DELETES)
             self.context.refresh()
