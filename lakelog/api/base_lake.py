@@ -20,7 +20,7 @@ from lakelog.api.operations.repair.lake import repair_by_name
 from lakelog.api.operations.repair.plan import RepairPlan
 from lakelog.api.operations.topics import copying, lake_settings, lifecycle
 from lakelog.errors import InvalidRequest
-from lakelog.model.arguments import choose_settings, validate_settings
+from lakelog.model.arguments import validate_settings
 from lakelog.model.display import render_html_table
 from lakelog.model.names import check_root, get_scheme, resolve_root
 from lakelog.model.ordering import add_order_by
@@ -143,7 +143,6 @@ class BaseLake:
         key_columns: Sequence[str] = (),
         decode: str | Mapping[str, Any] | None = None,
         order_by: str | Sequence[str] | None = None,
-        config: Mapping[str, Any] | None = None,
     ) -> Topic:
         """Create a topic with its log, latest table and views.
 
@@ -160,7 +159,6 @@ class BaseLake:
                 the database's log position.
             order_by: The value columns that decide which record of a key is the latest, such as ``updated_at``. Short
                 for ``compaction.strategy=column`` on them. By default, the last record appended wins.
-            config: An older name of ``settings``.
 
         Returns:
             The new, empty topic.
@@ -184,7 +182,7 @@ class BaseLake:
             key=key,
             value=value,
             partitions=partitions,
-            config=add_order_by(validate_settings(choose_settings(settings, config) or {}), order_by),
+            config=add_order_by(validate_settings(settings or {}), order_by),
             like=like,
             key_columns=key_columns,
             decode=decode,
@@ -201,7 +199,7 @@ class BaseLake:
         insert_only: str | Sequence[str] | None = None,
         change_only: str | Sequence[str] | None = None,
         partitions: int = 1,
-        config: Mapping[str, Any] | None = None,
+        settings: Mapping[str, Any] | None = None,
         accept_differences: bool = False,
         dry_run: bool = False,
     ) -> Adopted:
@@ -216,7 +214,7 @@ class BaseLake:
             insert_only=insert_only,
             change_only=change_only,
             partitions=partitions,
-            config=config,
+            config=settings,
             dry_run=dry_run,
             checks_key=not accept_differences,
         )
@@ -233,7 +231,6 @@ class BaseLake:
         partitions: int | None = None,
         settings: Mapping[str, Any] | None = None,
         take_published: bool = False,
-        config: Mapping[str, Any] | None = None,
     ) -> Topic:
         """Copy a topic to rename it, rename or drop columns, or change types or the partition count.
 
@@ -252,7 +249,6 @@ class BaseLake:
             partitions: The new number of partitions.
             settings: Settings that differ from the old topic's. The ordering rule must stay the same.
             take_published: Take over the old topic's published table, and give it the new columns.
-            config: An older name of ``settings``.
 
         Returns:
             The new topic. A Python warning reports what it lacks: quarantined records, quality suites, or records
@@ -279,7 +275,7 @@ class BaseLake:
             key=key,
             value=value,
             partitions=partitions,
-            config=choose_settings(settings, config),
+            config=settings,
             take_published=take_published,
         )
 

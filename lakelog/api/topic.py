@@ -50,7 +50,7 @@ from lakelog.log.tokens import Token
 from lakelog.metadata import positions, verdicts
 from lakelog.metadata.status import read_lag, read_status
 from lakelog.metadata.tail import read_log_end
-from lakelog.model.arguments import choose_settings, require_partition, validate_int, validate_share
+from lakelog.model.arguments import require_partition, validate_int, validate_share
 from lakelog.model.config import TopicConfig
 from lakelog.model.conversions import to_pandas, to_polars
 from lakelog.model.display import render_html_table
@@ -1621,15 +1621,12 @@ class Topic(Discoverable):
         return erasure.erase_keys(self._context, key, keys=keys, where=where, dry_run=dry_run)
 
     @_spark_operation
-    def explain(
-        self, key: Any, *, settings: Mapping[str, Any] | None = None, config: Mapping[str, Any] | None = None
-    ) -> Explained:
+    def explain(self, key: Any, *, settings: Mapping[str, Any] | None = None) -> Explained:
         """Explain a key's current row: which record won, why the others lost, and what the cleaner will do with each.
 
         Args:
             key: The key as a Python value or in its NDJSON form. For a STRUCT key, a dict of all fields.
             settings: Ordering settings to evaluate in place of the topic's own. The topic is not changed.
-            config: An older name of ``settings``.
 
         Returns:
             The key's records (`ExplainedRecord`) by partition and offset, including unmerged ones. A delete that was
@@ -1641,15 +1638,14 @@ class Topic(Discoverable):
 
         Cost: one scan of the log, because keys are not indexed.
         """
-        return explain.explain_key(self._context, key, config=choose_settings(settings, config))
+        return explain.explain_key(self._context, key, config=settings)
 
     @_spark_operation
-    def what_if(self, config: Mapping[str, Any] | None = None, *, settings: Mapping[str, Any] | None = None) -> WhatIf:
+    def what_if(self, settings: Mapping[str, Any] | None = None) -> WhatIf:
         """Count the keys whose latest record would differ under other ordering settings. The topic is not changed.
 
         Args:
             settings: The settings to evaluate, such as ``{"compaction.strategy": "timestamp"}``.
-            config: An older name of ``settings``.
 
         Returns:
             The numbers of keys that would be ``changed``, ``deleted`` or ``live_again``, with examples.
@@ -1660,7 +1656,7 @@ class Topic(Discoverable):
 
         Cost: computes the latest records from the log under both rules, and joins the results.
         """
-        return explain.compare_ordering(self._context, choose_settings(settings, config))
+        return explain.compare_ordering(self._context, settings)
 
     # ---- maintenance ----
 

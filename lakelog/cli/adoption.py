@@ -146,7 +146,7 @@ def adopt(
                 change_only=change_only,
                 accept_differences=accept_differences,
                 partitions=partitions,
-                config=config,
+                settings=config,
                 dry_run=dry_run,
             )
         return call.print_result(result, print_adopted)

@@ -119,7 +119,7 @@ def create(
         output.print_message(" ".join(arguments))
         call.confirm(f"Create the topic {topic} in {lake.root} with these types")
     with omit_setting_warnings():
-        created = lake.create_topic(topic, key=key, value=value, partitions=partitions, config=settings)
+        created = lake.create_topic(topic, key=key, value=value, partitions=partitions, settings=settings)
     return call.print_result(created.describe(), output.print_topic_created)
 
 

@@ -15,7 +15,7 @@ from lakelog.api.base_lake import BaseLake
 from lakelog.api.binding.decorator import operation
 from lakelog.api.binding.warning_log import log_warnings
 from lakelog.errors import NOTHING_WRITTEN, InvalidRequest
-from lakelog.model.arguments import choose_settings, validate_settings
+from lakelog.model.arguments import validate_settings
 from lakelog.model.config import ALL_VECTORS
 from lakelog.model.results import Adopted, Backfilled, ResultList, Run, Upgraded
 from lakelog.model.soft_deletes import add_soft_delete
@@ -208,7 +208,6 @@ class Lake(BaseLake):
         ignore_columns: str | Sequence[str] | None = None,
         accept_differences: bool = False,
         history: bool = False,
-        config: Mapping[str, Any] | None = None,
         **source_options: Any,
     ) -> Adopted:
         """Create a topic from an existing Delta table, load its rows, and make that table the published table.
@@ -244,7 +243,6 @@ class Lake(BaseLake):
             accept_differences: Take the table over even if the two jobs differ in rows or in a clause of the MERGE. The
                 table's rows stay until their next change.
             history: Keep every change from now on, and publish each key's periods, as in `init`.
-            config: An older name of ``settings``.
             source_options: The keywords of `init` for the source, such as ``delete_when``, ``after`` and ``yes``.
                 ``starting_version``, ``starting_after`` or ``starting_offsets`` states the old job's position.
                 ``replace=True`` deletes the topic, and starts again from the table's rows. If a history table would
@@ -272,7 +270,7 @@ class Lake(BaseLake):
         from lakelog.setup.keywords import check_types
 
         check_types(history=history, deletion_vectors=deletion_vectors)
-        config = add_soft_delete(choose_settings(settings, config), soft_delete)
+        config = add_soft_delete(settings, soft_delete)
         if deletion_vectors:
             config = {**ALL_VECTORS, **validate_settings(config or {})}
         if source is None:
@@ -299,7 +297,7 @@ class Lake(BaseLake):
                 change_only=change_only,
                 accept_differences=accept_differences,
                 partitions=partitions,
-                config=config,
+                settings=config,
                 dry_run=dry_run,
             )
         from lakelog.adoption.adoption import AdoptionOptions

@@ -17,7 +17,6 @@ from collections.abc import Callable, Collection, Hashable, Iterable, Mapping, S
 from dataclasses import dataclass, field, replace
 from typing import Any, NamedTuple
 
-from lakelog.ingest.identity import InputIdentity
 from lakelog.log.source_positions import (
     ChangeStreamOffsets,
     DatabaseRead,
@@ -295,36 +294,6 @@ class SourceToken(Token):
     def require_unchanged(self) -> None:
         """Raise an error if the input no longer matches the entries."""
         self.unchanged()
-
-
-@dataclass(frozen=True)
-class InputToken(Token):
-    """A token derived from the contents of input files. The append fails if the files change afterwards.
-
-    It expires like any other token and is not a ledger entry. It also matches the token that older lakelog versions
-    derived from the same files.
-    """
-
-    identity: InputIdentity = InputIdentity("")
-
-    @classmethod
-    def of(cls, identity: InputIdentity) -> InputToken:
-        """Create the token for a set of files."""
-        return cls(identity.text, identity)
-
-    def remembered(self, log: TopicLog, now: int) -> dict[str, Any] | None:
-        """Return the original result for this token or its legacy form, or None."""
-        earlier = self.identity.earlier
-        return super().remembered(log, now) or (None if earlier is None else Token(earlier).remembered(log, now))
-
-    @property
-    def knows_input(self) -> bool:
-        """Always true, because the token is derived from the files."""
-        return True
-
-    def require_unchanged(self) -> None:
-        """Raise an error if the files have changed."""
-        self.identity.require_unchanged()
 
 
 def read_entries(log: TopicLog, *source: str) -> dict[str, LedgerEntry]:

@@ -64,17 +64,6 @@ def validate_settings(value: Mapping[str, Any]) -> Mapping[str, Any]:
     return value
 
 
-def choose_settings(settings: Mapping[str, Any] | None, config: Mapping[str, Any] | None) -> Mapping[str, Any] | None:
-    """Return the topic settings of a call that takes them as ``settings`` or under their older name, ``config``."""
-    if settings is not None and config is not None:
-        raise InvalidRequest(
-            "Both settings and config are given, but config is only an older name of settings.",
-            effect=NOTHING_WRITTEN,
-            fix="Put all of them in settings.",
-        )
-    return config if settings is None else settings
-
-
 def require_partition(topic: str, partition: object, partitions: int) -> None:
     """Raise `InvalidRequest` unless a topic with that many partitions has ``partition``."""
     if isinstance(partition, bool) or not isinstance(partition, int) or not 0 <= partition < partitions:

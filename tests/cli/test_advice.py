@@ -146,7 +146,7 @@ def test_every_advised_command_parses() -> None:
     with command_line_hints():
         built = [
             hints.configure_hint("orders", "publish.table", "true"),
-            hints.copy_hint("orders", key="id BIGINT", partitions=2, config={"silver.buckets": 4}),
+            hints.copy_hint("orders", key="id BIGINT", partitions=2, settings={"silver.buckets": 4}),
             hints.compare_hint("orders", "repair", "confirm"),
         ]
     advised = [*list_advised_commands(), *(("hints", text.strip("`").removeprefix("lakelog ")) for text in built)]

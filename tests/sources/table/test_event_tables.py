@@ -82,7 +82,7 @@ def test_an_update_of_events_stops_or_loads_and_deletes_nothing(lake, tmp_path):
 
 @pytest.mark.long
 def test_different_rows_of_a_key_need_an_ordering_column(lake, tmp_path):
-    topic = lake.create_topic("t", key="id BIGINT", value="a BIGINT, b BIGINT", config={"input.hazards": "fail"})
+    topic = lake.create_topic("t", key="id BIGINT", value="a BIGINT, b BIGINT", settings={"input.hazards": "fail"})
     source = TableSource(str(tmp_path / "raw"))
     write_deltalake(source.table, pyarrow.table({"id": [1, 1, 2, 2], "a": [5, 5, 1, None], "b": [5, 5, None, 1]}))
     with pytest.raises(InvalidRequest, match=r'raw@v0 has different rows for the key \{"id": ?2\}\. ') as rejected:
@@ -93,7 +93,7 @@ def test_different_rows_of_a_key_need_an_ordering_column(lake, tmp_path):
 
 @pytest.mark.long
 def test_a_delete_wins_a_tie_only_within_its_version(lake, tmp_path):
-    topic = lake.create_topic("t", key="id BIGINT", value="rev BIGINT", config=ORDERED)
+    topic = lake.create_topic("t", key="id BIGINT", value="rev BIGINT", settings=ORDERED)
     source = TableSource(
         str(tmp_path / "raw"), starting_version=0, removed_rows="ignore", mapping=RowMapping(delete_when="op = 'D'")
     )
@@ -107,7 +107,7 @@ def test_a_delete_wins_a_tie_only_within_its_version(lake, tmp_path):
 @pytest.mark.long
 def test_tied_rows_warn_and_load(lake, tmp_path):
     config = {**ORDERED, "input.hazards": "fail"}
-    topic = lake.create_topic("t", key="id BIGINT", value="qty BIGINT, rev BIGINT", config=config)
+    topic = lake.create_topic("t", key="id BIGINT", value="qty BIGINT, rev BIGINT", settings=config)
     source = TableSource(str(tmp_path / "raw"), removed_rows="ignore", mapping=RowMapping(delete_when="qty < 0"))
     rows = {"id": [1, 1, 2, 2, 3, 3, 4, 4], "qty": [1, 2, 1, 1, 1, -1, 1, 2], "rev": [1, 2, 1, 1, 1, 1, 1, 1]}
     write_deltalake(source.table, pyarrow.table(rows))
