@@ -14,7 +14,7 @@ from typing import Any
 
 import pytest
 
-from lakelog import Conflict, InvalidRequest, Refused
+from lakelog import Conflict, InvalidRequest
 from lakelog.job import entry
 from lakelog.job.commands.commands import _COMMANDS
 from lakelog.job.commands.parameters import COMMANDS, parse
@@ -65,6 +65,7 @@ class Topic:
     def __init__(self) -> None:
         self.error: Exception | None = None
         self.called: dict[str, Any] = {}
+        self._context = SimpleNamespace(name="orders")
         self.verdict, self.stopped = verdict(), cleaned().failure
 
     def __getattr__(self, verb: str) -> Any:
@@ -109,13 +110,8 @@ def test_main_prints_one_line_and_returns(
         (tmp_path / name).write_text(name)
     assert main(["append", "--topic=orders", f"{tmp_path}/*.ndjson"]) is None
     assert topic.called["append"][0] == ([f"{tmp_path}/a.ndjson", f"{tmp_path}/b.ndjson"],)
-    token = topic.called["append"][1]["token"]
-    assert token.text.startswith("a.ndjson:2:")
-    # The token identifies the files' current content.
-    token.require_unchanged()
-    (tmp_path / "b.ndjson").write_text("b.ndjson, and more")
-    with pytest.raises(Refused, match=r"b\.ndjson changed while it was being read"):
-        token.require_unchanged()
+    # The operation identifies the files itself.
+    assert topic.called["append"][1]["token"] is None
     taken: list[Any] = []
     monkeypatch.setattr(
         "lakelog.sources.append.append_unless_paused", lambda topic, sources: taken.extend(sources) or []

@@ -13,6 +13,7 @@ from functools import cached_property
 
 from lakelog.model import soft_deletes
 from lakelog.model.config import LONG_MAX, MAINTENANCE_INTERVAL, MAX_LAG, QUARANTINE_RAW, SETTINGS, TopicConfig
+from lakelog.model.hints import name_option
 from lakelog.model.input_settings import HAZARD_POLICY
 from lakelog.model.topic_properties import (
     ANCESTORS,
@@ -160,7 +161,7 @@ def name_volatile_columns(topic: OldTopic) -> Iterator[Change]:
     if columns and IGNORED_COLUMNS not in topic.properties:
         yield Change(
             f"compare: {', '.join(sorted(columns))} are left out only if the source's input shows that they come from"
-            " the clock. If it has no input left, name such columns with --ignore-columns."
+            f" the clock. If it has no input left, name such columns with {name_option('ignore_columns')}."
         )
 
 
