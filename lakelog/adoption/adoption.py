@@ -40,6 +40,7 @@ from lakelog.sources.adoption import take_over
 from lakelog.sources.adoption.code_changes import describe_code
 from lakelog.sources.adoption.steps import NOTHING_LOADED
 from lakelog.sources.append import append_from
+from lakelog.sources.checkouts import keep_identities
 from lakelog.sources.explanations import explain_differences
 from lakelog.sources.topic_rules import add_rules
 from lakelog.sources.volatile import find_scope
@@ -204,7 +205,7 @@ class Adoption(Course):
         declared = settings.topics[topic.name].settings if topic.name in settings.topics else {}
         if given := {name: value for name, value in declared.items() if name != target.SETTING}:
             topic.configure(given)
-        sources = settings.sources[topic.name]
+        sources = keep_identities(topic._context, settings.sources[topic.name])
         switched = switch.switch(
             topic,
             draft.existing,

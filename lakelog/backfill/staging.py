@@ -11,6 +11,7 @@ from typing import TYPE_CHECKING, Any
 from lakelog.api.binding.context import TopicContext
 from lakelog.api.binding.lake_context import LakeContext
 from lakelog.api.operations.topics import side_topics
+from lakelog.api.operations.topics.declarations import require_taken_tables
 from lakelog.api.operations.topics.side_topics import Staged
 from lakelog.api.operations.topics.starting_over import build_erasure_properties
 from lakelog.backfill.switch import NAME_PROPERTIES, open_context
@@ -84,6 +85,8 @@ def define(
     if soft_deletes.SETTING in settings:
         validate_flag(effective, types)
     target.require_all_separate(lake.spark, lake.root, name, effective)
+    if live is not None:
+        require_taken_tables(live, effective)
     comments = {}
     for path, comment in live.comments.items() if live else ():
         if path.partition(".")[0].lower() in columns:

@@ -6,6 +6,7 @@ from collections.abc import Mapping, Sequence
 from typing import Any
 
 from lakelog.model.hints import name_invocation
+from lakelog.project.topic_sources import TOPIC
 from lakelog.setup.topic_setup import Dialog, SetupRequest
 from lakelog.sources.configured import parse_source
 from lakelog.sources.protocol import normalize_location
@@ -22,9 +23,11 @@ def list_sources(section: Mapping[str, Any]) -> list[dict[str, Any]]:
 def find_source(request: SetupRequest, sources: Sequence[dict[str, Any]]) -> dict[str, Any] | None:
     """Return the source at the request's location. Among several, prefer the one with its pattern."""
     location = normalize_location(str(request.source))
-    found = [
-        item for item in sources if normalize_location(str(parse_source(item, "init", request.folder))) == location
-    ]
+    found = []
+    for item in sources:
+        # A source that names a topic has a location only under a root.
+        if TOPIC not in item and normalize_location(str(parse_source(item, "init", request.folder))) == location:
+            found.append(item)
     return min(found, key=lambda item: item.get("pattern") != request.source_table.get("pattern"), default=None)
 
 

@@ -177,8 +177,7 @@ def _plan_update(lake: BaseLake, name: str, declared: TopicDeclaration, defaults
         error = f"{'; '.join(obstacles)}. Run {backfill_hint(name)}, or declare what the topic has."
         return _Plan(TopicChange(name, BACKFILL, changes, kept, notes, backfill=obstacles, errors=[error]), declared)
 
-    if COPIED in context.properties:
-        _require_taken_tables(log, after)
+    require_taken_tables(context, after)
     comments = frames.parse_comments(lake.spark, key=declared.key, value=declared.value)
     for column, comment in comments.items():
         if comment != log.comments.get(column):
@@ -209,8 +208,11 @@ def _compare_fixed(
     return {item: {"from": actual, "to": wanted} for item, (actual, wanted) in pairs.items() if actual != wanted}
 
 
-def _require_taken_tables(log: TopicLog, settings: config.TopicConfig) -> None:
+def require_taken_tables(context: TopicContext, settings: config.TopicConfig) -> None:
     """Refuse to abandon a table that a copy took over, only because its declaration follows the copy's name."""
+    if COPIED not in context.properties:
+        return
+    log = context.log
     for kind in TARGETS:
         stored = log.config.text(kind.setting)
         table = target.locate(log.aim_at(kind))
@@ -219,7 +221,7 @@ def _require_taken_tables(log: TopicLog, settings: config.TopicConfig) -> None:
         wanted = target.locate(replace(log, config=settings).aim_at(kind))
         if not target.is_same(table, wanted):
             raise InvalidConfig(
-                f"it would publish to {wanted}, and no longer to {table}, which it took over as a copy.",
+                f"{log.name} would publish to {wanted}, and no longer to {table}, which it took over as a copy.",
                 fix=f"Declare {format_key(kind.setting)} = {format_value(stored)}, or spell out the new table.",
             )
 
