@@ -18,7 +18,7 @@ def configure(folder: Path, text: str) -> None:
 
 
 def unpack(folder: Path, text: str = PRICES) -> Path:
-    unpack_lake(Path(__file__).parent.parent / "data" / "release-8a4dbb1.tar.gz", folder)
+    unpack_lake(Path(__file__).parent.parent / "data" / "upgraded-8a4dbb1.tar.gz", folder)
     (folder / "in").mkdir()
     configure(folder, text)
     return folder

@@ -40,7 +40,7 @@ def declare(folder, *names):
 
 
 def test_idle_process_never_imports_spark(tmp_path):
-    unpack_lake(Path(__file__).parent.parent / "data" / "release-8a4dbb1.tar.gz", tmp_path)
+    unpack_lake(Path(__file__).parent.parent / "data" / "upgraded-8a4dbb1.tar.gz", tmp_path)
     (tmp_path / "lakelog.toml").write_text('root = "./lake"\n[topics.prices]\nsources = ["./in"]\n')
     deliver(tmp_path / "in", "_unfinished", "x")
     # The first run reads the ledger and plans a clean, and the second relies on the first.
@@ -72,7 +72,7 @@ def test_idle_process_never_imports_spark(tmp_path):
     ],
 )
 def test_java_is_tuned_for_a_brief_run_up_to_about_a_million_rows(tmp_path, name, megabytes, expected):
-    unpack_lake(Path(__file__).parent.parent / "data" / "release-8a4dbb1.tar.gz", tmp_path)
+    unpack_lake(Path(__file__).parent.parent / "data" / "upgraded-8a4dbb1.tar.gz", tmp_path)
     (tmp_path / "in").mkdir()
     with (tmp_path / "in" / name).open("wb") as file:
         file.truncate(megabytes * 1_000_000)

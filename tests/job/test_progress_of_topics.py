@@ -54,7 +54,7 @@ def expect_steps(topics):
 @pytest.fixture
 def set_merge(tmp_path, monkeypatch):
     """Configure three topics, and return a function that sets what their merge does."""
-    unpack_lake(Path(__file__).parent.parent / "data" / "release-8a4dbb1.tar.gz", tmp_path)
+    unpack_lake(Path(__file__).parent.parent / "data" / "upgraded-8a4dbb1.tar.gz", tmp_path)
     (tmp_path / "lakelog.toml").write_text('root = "./lake"\n' + "".join(f"[topics.{name}]\n" for name in TOPICS))
     monkeypatch.chdir(tmp_path)
 

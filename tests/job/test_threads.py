@@ -22,7 +22,7 @@ from tests.tables import unpack_lake
 
 
 def test_no_step_starts_after_a_notebook_is_interrupted(tmp_path, monkeypatch):
-    unpack_lake(Path(__file__).parent.parent / "data" / "release-8a4dbb1.tar.gz", tmp_path)
+    unpack_lake(Path(__file__).parent.parent / "data" / "upgraded-8a4dbb1.tar.gz", tmp_path)
     config = tmp_path / "lakelog.toml"
     config.write_text("[topics.orders]\n[topics.prices]\n[topics.shop]\n")
     both_merge = threading.Barrier(2, action=_thread.interrupt_main, timeout=30)

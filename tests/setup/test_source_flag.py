@@ -71,5 +71,5 @@ def test_a_flag_keeps_its_earlier_type(given, earlier, expected):
 
 
 def test_an_unknown_rule_is_rejected():
-    with pytest.raises(InvalidConfig, match="must be source or stored"):
+    with pytest.raises(InvalidConfig, match="must be one of source, stored, fail"):
         parse({VALUES: "last"})

@@ -25,6 +25,7 @@ NEEDS_SPARK: dict[str, list[Callable[[Any], Any]]] = {
     "init": [lambda lake: lake.init("orders", "no/such")],
     "run": [lambda lake: lake.run("no/such.toml")],
     "compare": [lambda lake: lake.compare("no/such.toml")],
+    "backfill": [lambda lake: lake.backfill("no/such.toml", topic="t")],
     "upgrade": [lambda lake: lake.upgrade()],
     "create_topic": [
         lambda lake: lake.create_topic("t", key="BINARY"),
