@@ -75,7 +75,7 @@ lakelog lake configure log.roll.ms=86400000   # the default for all topics
 lakelog topic describe orders                 # each value and its origin
 ```"""
 NEW_TOPICS_INTRO = """\
-The defaults further down apply to every topic, however it was created. `init`, `adopt` and `replicate` also store
+The defaults further down apply to every topic, however it was created. The commands in this table also store
 these settings, unless you set them yourself. They follow from who reads the tables, and from the inferred types."""
 # The sections of the settings reference, each with the beginnings of its settings' names. The first match applies.
 SETTING_GROUPS = {

@@ -31,7 +31,7 @@ from lakelog.ingest.staging.groups import is_file_problem
 from lakelog.ingest.staging.screening import renumber_rows
 from lakelog.latest.erasure import erased, erased_keys
 from lakelog.latest.erasure.erased import Erasure
-from lakelog.latest.erasure.erased_inputs import Consumed, SourceInput, reconstruct_limits
+from lakelog.latest.erasure.erased_inputs import Consumed, SourceInput
 from lakelog.latest.erasure.erased_versions import format_version, parse_version
 from lakelog.latest.erasure.waiting import Waiting, record_versions
 from lakelog.log.append_conditions import LOG_MOVED
@@ -202,7 +202,7 @@ class ErasureRule:
         if source is None:
             return [_Limit(row["own"], row["src"], row["own"] in live) for row in found]
         notes = erased.read_notes(log, erased.LIMITS, erased_keys.list_lineage(log, self.properties))
-        consumed = Consumed([*notes, *reconstruct_limits(log, self.end, self.erasures, notes)])
+        consumed = Consumed(notes)
         waiting = Waiting(log, erased_keys.list_lineage(log, self.properties))
         # Versions under another ordering rule do not compare.
         comparable = {note.id: note.content for note in notes if note.content.get("rule") == str(log.rule)}

@@ -26,8 +26,7 @@ from lakelog.maintenance.hidden_rows import may_have_hidden_rows
 from lakelog.maintenance.keyed_tables import KeyedTable
 from lakelog.metadata.progress import Progress, read_progress
 from lakelog.model import limits
-from lakelog.model.config import LONG_MAX
-from lakelog.model.topic_defaults import MAX_LAG
+from lakelog.model.config import LONG_MAX, MAX_LAG
 from lakelog.model.topic_log import TopicLog
 from lakelog.publishing.owner_layout import ZOrder
 from lakelog.snapshots.retention import DAY_MS

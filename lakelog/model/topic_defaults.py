@@ -17,7 +17,6 @@ from lakelog.model.config import (
     PUBLISHED_LAYOUT,
     Value,
 )
-from lakelog.model.config import MAX_LAG as MAX_LAG
 
 PUBLISH = "publish.table"
 UNKNOWN_COLUMNS = "unknown.columns"
@@ -46,6 +45,7 @@ HISTORY: Mapping[str, Value] = {history_settings.KEEP: True, history_settings.TI
 BY_COMMAND: Mapping[str, Mapping[str, Value]] = {
     "init": INIT,
     "adopt": {**INIT, **ADOPT, **ADOPT_WITH_SOURCE, PUBLISH: "TABLE"},
+    "topic create --like": INFERRED_TYPES,
     "replicate": {**REPLICATE, **PRIVATE_LATEST, **REPLICATE_OVER_JDBC},
 }
 EXCEPTIONS = {

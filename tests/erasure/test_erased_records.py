@@ -7,7 +7,8 @@ from lakelog.checks.erased_native import format_keys
 from lakelog.checks.erased_records import MAY_BE_NEW
 from lakelog.latest.erasure import erased
 from lakelog.latest.erasure.erased import Note
-from lakelog.latest.erasure.erased_inputs import Consumed, Load, SourceInput, list_positions, reconstruct_positions
+from lakelog.latest.erasure.erased_inputs import Consumed, Load, SourceInput, list_positions
+from lakelog.latest.erasure.missing_limits import reconstruct_positions
 from lakelog.latest.key_filter import KeyFilter
 from lakelog.log import append as log_append
 from lakelog.log.ledger import LedgerEntry, SourceToken, Unpacked
@@ -31,8 +32,9 @@ def run(lake, config):
 
 
 def delete_notes(lake):
-    """Leave the erasures as release 0.6.0 stored them."""
+    """Leave the erasures as release 0.6.0 stored them, and upgrade the lake."""
     lake.spark.sql(f"DELETE FROM delta.`{lake.root}/_lakelog/erased` WHERE uuid LIKE '%:%'")
+    lake.upgrade()
 
 
 def play_late_rows_and_recovery(lake, folder):

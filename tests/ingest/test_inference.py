@@ -36,6 +36,7 @@ def test_csv_infers_lossless_types(lake: Lake, tmp_path: Path) -> None:
     assert types_like(lake.spark, file, ["zip", "order_id"])["key"] == "zip STRING, order_id BIGINT"
 
     topic = lake.create_topic("orders", like=file, key_columns=["order_id"])
+    assert topic.config.text("unknown.columns") == "add"
     topic.append(file)
     topic.merge()
     rows = {row["order_id"]: row for row in topic.latest().collect()}

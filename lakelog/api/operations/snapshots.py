@@ -12,8 +12,6 @@ from lakelog.api.operations.retained_data import expire_quarantined
 from lakelog.api.operations.topics import side_topics
 from lakelog.erasure import completion
 from lakelog.errors import Conflict, Damaged
-from lakelog.latest.erasure.erased_inputs import save_reconstructed_limits
-from lakelog.latest.erasure.erased_keys import list_lineage
 from lakelog.maintenance import maintain
 from lakelog.maintenance.small_files import combine_small_files
 from lakelog.metadata import snapshot_registry
@@ -171,7 +169,6 @@ def maintain_topic(context: TopicContext, *, full: bool = False, is_vacuum_due: 
     end = context.prepare_write()
     expired_names = [snapshot.name or snapshot.id for snapshot in expire_snapshots(context, dry_run=False)]
     discarded = expire_quarantined(context)
-    save_reconstructed_limits(context.log, end, list_lineage(context.log, context.properties))
     result = maintain.maintain(
         context.log, end, expired_names, now=context.clock(), full=full, is_vacuum_due=is_vacuum_due
     )

@@ -9,14 +9,14 @@ positions that have advanced since the erasure before it.
 from __future__ import annotations
 
 import hashlib
-from collections.abc import Iterable, Iterator, Mapping, Sequence
+from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import dataclass, replace
 from functools import cached_property
 from typing import Any, NamedTuple, Protocol
 
 from lakelog.ingest.sharing import FileIndex
 from lakelog.latest.erasure import erased
-from lakelog.latest.erasure.erased import Erasure, Note
+from lakelog.latest.erasure.erased import Note
 from lakelog.log import ledger
 from lakelog.log.ledger import LedgerEntry, SourceToken
 from lakelog.log.source_positions import ChangeStreamOffsets, KafkaOffsets, StreamingBatch, TableVersion
@@ -89,7 +89,7 @@ class Load(NamedTuple):
         return {}
 
 
-def _read_loads(log: TopicLog) -> list[Load]:
+def read_loads(log: TopicLog) -> list[Load]:
     """Read what the ledger has consumed, including the input that was reverted or that a restore removed."""
     return [Load(row.source, ledger.to_entry(row)) for row in select_entries(read_token_rows(log, "TRUE"))]
 
@@ -97,60 +97,7 @@ def _read_loads(log: TopicLog) -> list[Load]:
 def read_positions(log: TopicLog, end: LogEnd) -> Positions:
     """Return everything that the topic has consumed. A mirror has its position in the log end."""
     mirrored = list_offsets(end.tails[0].state.mirror, end.ends())
-    return combine_positions([mirrored, *(load.positions for load in _read_loads(log))])
-
-
-def reconstruct_positions(loads: Iterable[Load], times: Iterable[int]) -> Iterator[tuple[Positions, bool]]:
-    """Yield, for each of some ascending times, the positions that have advanced and whether they are an estimate.
-
-    Maintenance may have trimmed the entries around a time. The source's next entry then starts beyond the known
-    position. The whole gap counts as consumed, because any part of it may hold erased values.
-    """
-    later = sorted(loads, key=lambda load: (load.entry.taken_ms, sum(load.starts.values())), reverse=True)
-    known: Positions = {}
-    for time in times:
-        parts = []
-        while later and later[-1].entry.taken_ms <= time:
-            parts.append(later.pop().positions)
-        known = combine_positions([known, *parts])
-        next_loads = {load.source: load for load in later}
-        starts = combine_positions(load.starts for load in next_loads.values())
-        gaps = {name: start for name, start in starts.items() if start > known.get(name, 0)}
-        yield combine_positions([*parts, gaps]), bool(gaps)
-
-
-def reconstruct_limits(log: TopicLog, end: LogEnd, erasures: Sequence[Erasure], known: Sequence[Note]) -> list[Note]:
-    """Build the missing `erased.LIMITS` of erasures by earlier releases, from the times in the ledger.
-
-    A copy inherits the ledger with its times, so this also works for an ancestor's erasures. The notes belong to
-    this topic, because the ancestor may have consumed other input since the copy.
-    """
-    noted = {note.id for note in known}
-    missing = {item.id: item for item in erasures if item.id not in noted}.values()
-    if not missing:
-        return []
-    found = reconstruct_positions(_read_loads(log), [erasure.at for erasure in missing])
-    notes: list[Note] = []
-    for erasure, (positions, is_estimate) in zip(missing, found, strict=True):
-        # An ancestor's log offsets need not be Kafka offsets.
-        mirror = end.tails[0].state.mirror if erasure.uuid == log.uuid else None
-        content = {
-            "number": len(notes) - len(missing),
-            "positions": combine_positions([positions, list_offsets(mirror, erasure.ends)]),
-            "is_estimate": is_estimate,
-        }
-        notes.append(Note(log.uuid, erased.LIMITS, erasure.id, content, erasure.at))
-    return notes
-
-
-def save_reconstructed_limits(log: TopicLog, end: LogEnd, uuids: Sequence[str] = ()) -> None:
-    """Store the result of `reconstruct_limits`, before the ledger is trimmed or deleted.
-
-    ``uuids`` are the topics whose erasures to cover, by default only this topic.
-    """
-    erasures = erased.read_erasures(log.spark, log.root, *(uuids or [log.uuid]))
-    known = erased.read_notes(log, erased.LIMITS, uuids)
-    erased.add(log.spark, log.root, reconstruct_limits(log, end, erasures, known))
+    return combine_positions([mirrored, *(load.positions for load in read_loads(log))])
 
 
 def has_unrecorded_limits(log: TopicLog, uuids: Sequence[str]) -> bool:

@@ -20,7 +20,6 @@ from lakelog.ingest.inputs.mapping import translate_mapping_errors
 from lakelog.ingest.staging.numbering import SLICE, GroupCount, Slices
 from lakelog.ingest.staging.spark import assign_partition
 from lakelog.latest import evolution, fresh
-from lakelog.latest.erasure.erased_inputs import save_reconstructed_limits
 from lakelog.latest.erasure.erased_keys import build_ancestry
 from lakelog.latest.fresh import TopicState
 from lakelog.latest.history import find_removed_ranges
@@ -120,7 +119,6 @@ def copy_log(
     renames = {
         before: after for before, after in reshaping.trace_renames(old).items() if before in keys and before != after
     }
-    save_reconstructed_limits(old, state.end)
     stored = table_properties.read(old.spark, old.table) or {}
     identity |= build_ancestry(old, old.uuid, stored, renames)
     bronze.create(

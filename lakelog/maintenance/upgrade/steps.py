@@ -12,8 +12,8 @@ from collections.abc import Sequence
 
 from lakelog.latest import derived_views, upsert, views
 from lakelog.latest.erasure import erased, lost_erasures
-from lakelog.latest.erasure.erased_inputs import save_reconstructed_limits
 from lakelog.latest.erasure.erased_keys import list_lineage
+from lakelog.latest.erasure.missing_limits import save_missing_limits
 from lakelog.log import bronze, state
 from lakelog.maintenance.upgrade import old_views
 from lakelog.maintenance.upgrade.rules import Change, combine_properties
@@ -41,7 +41,7 @@ def upgrade(log: TopicLog, changes: Sequence[Change], *, now: int) -> list[str]:
     if _count_erasures(log, now=now):
         done.append(f"{log.table}: the number of its erasures")
     lineage = list_lineage(log, table_properties.read(log.spark, log.table) or {})
-    save_reconstructed_limits(log, read_log_end(log), lineage)
+    save_missing_limits(log, read_log_end(log), lineage)
     if _read_format(log, log.table) < FORMAT_VERSION:
         convert_properties(log, changes)
         done.append(f"{log.table}: format {FORMAT_VERSION}")

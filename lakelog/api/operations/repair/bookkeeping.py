@@ -9,6 +9,7 @@ from lakelog.api.operations import pausing
 from lakelog.api.operations.repair.plan import RepairPlan
 from lakelog.errors import Damaged
 from lakelog.latest.erasure import lost_erasures
+from lakelog.latest.erasure.missing_limits import save_missing_limits
 from lakelog.metadata.tail import scan_log_end
 from lakelog.model.log_state import Intent
 from lakelog.model.text import format_count
@@ -69,7 +70,9 @@ def relist_erasures(context: TopicContext, plan: RepairPlan) -> None:
     if unlisted.without_keys:
         pausing.pause_topic(context, KEYS_LOST)
     if unlisted.own:
-        lost_erasures.relist(log, scan_log_end(log), unlisted.own)
+        end = scan_log_end(log)
+        lost_erasures.relist(log, end, unlisted.own)
+        save_missing_limits(log, end, [log.uuid])
         plan.done.append(f"listed {format_count(len(unlisted.own), 'erasure')} again")
     if unlisted.inherited:
         remaining = (INHERITED_ERASURES.read(context.properties) or 0) - unlisted.inherited

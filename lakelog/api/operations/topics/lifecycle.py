@@ -18,7 +18,7 @@ from lakelog.maintenance import create, delete
 from lakelog.maintenance.transfer import load, manifest, replaced_rows
 from lakelog.metadata import snapshot_registry
 from lakelog.metadata.tail import scan_log_end
-from lakelog.model import soft_deletes
+from lakelog.model import soft_deletes, topic_defaults
 from lakelog.model.arguments import is_int, validate_settings
 from lakelog.model.column_settings import validate_column_settings, validate_flag, validate_history
 from lakelog.model.config import SETTINGS, UNPUBLISHED_COLUMNS, TopicConfig, parse
@@ -72,6 +72,8 @@ def create_topic(
     settings.check()
     if like is not None:
         inferred = infer_topic(context.spark, like, key_columns, decode)
+        if value is None and not settings.is_set(topic_defaults.UNKNOWN_COLUMNS):
+            stored |= parse(topic_defaults.INFERRED_TYPES)
         key = key or inferred.key
         value = value or inferred.value
         stored = combine_settings(inferred, stored)

@@ -11,7 +11,6 @@ from lakelog.api.binding.lake_context import LakeContext
 from lakelog.api.operations.topics import inheritance, lifecycle
 from lakelog.errors import Damaged
 from lakelog.latest.erasure import erased, erased_keys
-from lakelog.latest.erasure.erased_inputs import save_reconstructed_limits
 from lakelog.log import reverted_input
 from lakelog.model.warning import warn
 
@@ -20,9 +19,11 @@ def build_erasure_properties(topic: TopicContext, *, is_readable: bool = True) -
     """Return the properties that make a topic's erasures apply to its successor, or nothing if it has none."""
     stored = topic.properties
     lineage = erased_keys.list_lineage(topic.log, stored)
-    if is_readable and erased_keys.count_erased(topic.log, stored):
-        save_reconstructed_limits(topic.log, topic.read_end(), lineage)
-    elif is_readable or not erased.read_erasures(topic.spark, topic.root, *lineage):
+    if is_readable:
+        has_erasures = bool(erased_keys.count_erased(topic.log, stored))
+    else:
+        has_erasures = bool(erased.read_erasures(topic.spark, topic.root, *lineage))
+    if not has_erasures:
         return {}
     return erased_keys.build_ancestry(topic.log, topic.uuid, stored)
 
