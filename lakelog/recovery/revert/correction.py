@@ -7,6 +7,7 @@ did not set. A source's late file takes its place in the same way.
 
 from __future__ import annotations
 
+import copy
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, replace
 from typing import TYPE_CHECKING
@@ -18,6 +19,7 @@ from lakelog.errors import NOTHING_WRITTEN, Refused
 from lakelog.ingest.files.file_order import format_file_path
 from lakelog.ingest.identity import expand_glob, normalize_path
 from lakelog.ingest.request import Request
+from lakelog.ingest.staging.examples import find_affected
 from lakelog.ingest.staging.spark import validate_records
 from lakelog.latest.history import describe_skipped_changes
 from lakelog.latest.lookup import KeySet, collect_keys
@@ -254,7 +256,10 @@ def take_place(
     if placement := correction.placement:
         replaces_known = bool(counts) and not placement.is_certain
         if replaces_known or _may_replace_removed_loads(log, records, fates, correction, current, end):
-            request = replace(request, hazards=(*request.hazards, placement.hazard))
+            hazard = copy.copy(placement.hazard)
+            if replaces_known:
+                hazard.examples = find_affected(records.join(fates, "row_order", "left_semi").select("key")).examples
+            request = replace(request, hazards=(*request.hazards, hazard))
         if not placement.is_certain:
             return replace(request, rows=rows, repeatable=False)
     _require_unambiguous(log, correction, counts, end.epoch)

@@ -317,6 +317,15 @@ def test_parts_wait_for_their_marker_and_then_stop_even_if_parts_once_loaded_sin
     assert deliver(topic) == 2
 
 
+def test_a_dump_keeps_waiting_while_a_part_is_being_written():
+    topic = create(sync=True)
+    deliver(topic, "d1/part-0.csv:1")
+    topic.folder.now += 3600
+    assert deliver(topic, "d1/part-1.csv.tmp:2") is None
+    topic.folder.now += 3600
+    assert "seems incomplete" in deliver(topic)
+
+
 @pytest.mark.parametrize("names", [("d1", "d2"), ("2026-01-01", "2026-01-02"), ("zebra", "apple")])
 def test_an_incomplete_dump_does_not_stop_a_later_one(names):
     topic = create(sync=True)

@@ -41,7 +41,8 @@ def test_a_late_number_stops_only_if_it_would_change_a_newer_row(project):
     assert project.run() == {1: 5, 2: 5, 3: 4}
 
     project.write("d3.csv", "id,qty", "2,3", "4,3")
-    assert 'file_order = "name"' in project.stop("late_file")
+    message = project.stop("late_file")
+    assert 'file_order = "name"' in message and "For example: id=2." in message
     assert project.read() == {1: 5, 2: 5, 3: 4}
     project.configure(file_order="name")
     assert project.run() == {1: 5, 2: 5, 3: 4, 4: 3}

@@ -14,7 +14,15 @@ from lakelog.sources.files.copies import RevertedContents
 from lakelog.sources.files.deliveries import take_inventory
 from lakelog.sources.files.listing import File
 from lakelog.sources.files.name_order import ARRIVAL
-from lakelog.sources.files.plan import IN_SUBFOLDER, MTIME_TOLERANCE_MS, OUTDATED, REVERTED, REVERTED_COPY, Plan
+from lakelog.sources.files.plan import (
+    IN_SUBFOLDER,
+    MTIME_TOLERANCE_MS,
+    OUTDATED,
+    REVERTED,
+    REVERTED_COPY,
+    Plan,
+    is_overdue,
+)
 from lakelog.sources.files.planning.changes import ChangePlanner
 from lakelog.sources.files.planning.dumps import DumpPlanner
 from lakelog.sources.files.planning.policy import resolve_policy
@@ -76,6 +84,10 @@ def plan_loads(
                 plan.skipped[entry.delivery] = REVERTED
     new = [delivery for delivery in inventory.deliveries if any(file.name not in unchanged for file in delivery.files)]
     if new:
+        # The upload of one large part can take longer than the others may wait.
+        unfinished = set(inventory.unfinished)
+        if not all(is_overdue(file.modified, now_ns) for file in files if file.name in unfinished):
+            now_ns = 0
         policy = resolve_policy(source, has_versions=has_versions)
         create_planner = DumpPlanner if source.sync else ChangePlanner
         planner = create_planner(
