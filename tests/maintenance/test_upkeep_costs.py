@@ -4,7 +4,7 @@ import pytest
 
 from lakelog.api.operations.snapshots import maintain_topic
 from lakelog.maintenance.hidden_rows import may_have_hidden_rows
-from lakelog.storage import history, own_session
+from lakelog.storage import history, own_session, tables
 from tests.publishing.tables import create_published, put
 from tests.scale.metrics import record_stages
 from tests.sessions import create_session
@@ -55,6 +55,8 @@ def test_a_tiny_topic_needs_no_job_and_a_vacuum_few_tasks(lake, spark):
     customers = create_published(lake)
     put(customers, k1="a2", k2=None)
     customers.publish()
+    # After an append without Spark, Delta first has to replay the log.
+    tables.read_detail(spark, customers.bronze)
     with record_stages(spark.sparkContext) as stages, own_session.run_operation(spark):
         assert maintain_topic(customers._context, is_vacuum_due=False).files == {}
     assert list(stages) == []

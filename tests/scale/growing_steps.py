@@ -47,8 +47,8 @@ GROWING_STEPS = {
         ("read",),
         "The earlier changes of the same transaction may be anywhere in the log.",
     ),
-    "deleting_commits": GrowingStep(
-        "Commits of a Delta source that only delete rows, once for each series of them",
+    "deletes_beside_other_keys": GrowingStep(
+        "A series of deletes in a Delta source whose rows are more or fewer than the topic's keys",
         ("read", "shuffled"),
         "If any key repeats, the table has events, and trimming it must not delete keys.",
     ),

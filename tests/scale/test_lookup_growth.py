@@ -317,12 +317,24 @@ def computed_key(bed, measure):
 @case
 def deleting_commits(bed, measure):
     topic, source, table = load_table(bed)
+    bed.spark.sql(f"INSERT INTO {table} VALUES ({bed.rows}, 1, 'new')")
+    for back in (1, 2, 3):
+        bed.spark.sql(f"DELETE FROM {table} WHERE id = {bed.rows - back}")
+    with measure:
+        (taken,) = append_from(topic, [source])
+    assert taken.records == 4 and read_newest(bed, topic) is None
+
+
+@case
+def deletes_beside_other_keys(bed, measure):
+    topic, source, table = load_table(bed)
+    topic.append(select_rows(bed, bed.rows, bed.rows + 1))
     for back in (1, 2, 3):
         bed.spark.sql(f"DELETE FROM {table} WHERE id = {bed.rows - back}")
     with measure:
         (taken,) = append_from(topic, [source])
     assert taken.records == 3 and read_newest(bed, topic) is None
-    assert bed.counts["deleting_commits"][0]["shuffled"] < 1.5 * bed.rows, "the keys are grouped once"
+    assert bed.counts["deletes_beside_other_keys"][0]["shuffled"] < 1.5 * bed.rows, "the keys are grouped once"
 
 
 # ---- change events ----

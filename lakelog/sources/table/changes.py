@@ -8,24 +8,28 @@ from typing import TYPE_CHECKING
 
 from lakelog.api.binding.context import TopicContext
 from lakelog.checks.known_keys import CurrentRows
+from lakelog.errors import Conflict, Refused
 from lakelog.ingest.inputs.flattening import has_flat_columns
 from lakelog.ingest.inputs.mapping import parse_known_columns, translate_mapping_errors
 from lakelog.ingest.inputs.opening import FileOptions, open_input
 from lakelog.ingest.inputs.tabular import EXTRA
 from lakelog.ingest.staging.examples import find_affected
 from lakelog.latest.erasure import erased_keys
-from lakelog.latest.lookup import KeySet, collect_keys
+from lakelog.latest.fresh import read_topic_state
+from lakelog.latest.lookup import KeySet, collect_keys, count_live_keys_roughly
 from lakelog.model.equality import build_comparable_sql
 from lakelog.model.hazards import Affected
 from lakelog.model.mapping import RowMapping
 from lakelog.model.records import Types, build_not_null_sql
 from lakelog.model.spark_functions import F
+from lakelog.model.topic_log import TopicLog
 from lakelog.model.warning import warn
 from lakelog.sources.table.key_scan import filter_by_ranges
 from lakelog.sources.table.versions import align_columns
 from lakelog.storage import frames
 from lakelog.storage.change_feed import Changes
 from lakelog.storage.joins import hint_shuffle
+from lakelog.storage.statement import plan_once
 
 if TYPE_CHECKING:
     from pyspark.sql import Column, DataFrame
@@ -190,6 +194,19 @@ def has_repeated_keys(rows: DataFrame, types: Types, mapping: RowMapping) -> boo
     keys = _pair_with_keys(rows, types, mapping).select(KEY)
     with translate_mapping_errors(mapping):
         return not keys.groupBy(KEY).count().filter("count > 1").isEmpty()
+
+
+def has_row_for_each_live_key(log: TopicLog, rows: DataFrame) -> bool:
+    """Return whether a table that the topic has loaded has as many rows as the topic has keys, so that none repeats.
+
+    Cost: Delta counts the rows from its file statistics. See `count_live_keys_roughly` for the keys.
+    """
+    try:
+        state = read_topic_state(log)
+    except (Conflict, Refused):
+        return False
+    with plan_once(log.spark):
+        return rows.count() == count_live_keys_roughly(log, state)
 
 
 def drop_erased(context: TopicContext, rows: DataFrame, mapping: RowMapping) -> DataFrame:

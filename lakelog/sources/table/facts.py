@@ -82,7 +82,7 @@ class VersionFacts(Facts):
             rows = self.read_table(version)
             if self._source.transform:
                 has_any = input_keys.has_repeated_keys(rows, self._topic.types, self._source)
-            else:
+            elif not changes.has_row_for_each_live_key(self._topic.log, self._read_pinned(version)):
                 has_any = changes.has_repeated_keys(rows, self._topic.types, self._source.mapping)
             if not has_any:
                 unique.add(version)
