@@ -47,6 +47,7 @@ def test_an_accept_ends_at_the_recorded_offsets(spark, broker, cli, tmp_path, mo
         'root = "./lake"\n' + section.format(name=name, address=broker.address, where=WHERE)
     )
     send(("c", 1, "a", 1), ("c", 2, "b", 2))
+    assert cli("apply").code == 0
     run(0)
     send(("u", 1, "sold", 3), ("c", 3, "c", 4))
     message, rows = run(2)
