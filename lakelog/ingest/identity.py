@@ -44,19 +44,19 @@ class InputIdentity:
         text: Equal for files with the same names and content in read order, which is by path, not argument order.
         paths: The paths as given.
         seen: The location, size and modification time of each visible file when the identity was computed.
-        earlier: The identity in argument order, as older lakelog versions computed it, if that differs from ``text``.
+        as_given: The identity in argument order, if that differs from ``text``.
     """
 
     text: str
     paths: tuple[str, ...] = field(default=(), compare=False)
     seen: tuple[tuple[str, int, int], ...] = field(default=(), compare=False)
-    earlier: str | None = field(default=None, compare=False)
+    as_given: str | None = field(default=None, compare=False)
 
     def in_order(self, file_order: str | None) -> InputIdentity:
         """Return the identity under a ``file_order`` option. The same files in another order are another input."""
-        if file_order != "given" or self.earlier is None:
+        if file_order != "given" or self.as_given is None:
             return self
-        return replace(self, text=f"given:{self.earlier}", earlier=None)
+        return replace(self, text=f"given:{self.as_given}", as_given=None)
 
     def require_unchanged(self) -> None:
         """Check that the files are unchanged. Call this after reading them and before writing.
@@ -117,9 +117,9 @@ def identify_files(paths: Sequence[str]) -> InputIdentity:
         line for _, line in sorted(zip(all_files, in_argument_order, strict=True), key=lambda pair: pair[0].place)
     ]
     text = _format_identity(sorted(paths, key=normalize_path), in_read_order)
-    earlier = _format_identity(paths, in_argument_order)
+    as_given = _format_identity(paths, in_argument_order)
     seen = tuple((file.place, file.size, file.modified) for file in all_files if not file.hidden)
-    return InputIdentity(text, tuple(paths), seen, None if earlier == text else earlier)
+    return InputIdentity(text, tuple(paths), seen, None if as_given == text else as_given)
 
 
 def _format_identity(paths: Sequence[str], lines: Sequence[bytes]) -> str:

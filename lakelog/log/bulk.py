@@ -86,9 +86,6 @@ def load(
     batch = stage(None, False) if gate is None else gate.staged(stage)
     if isinstance(identity, InputIdentity):
         identity.require_unchanged()
-        # Resume under the legacy identity if an older lakelog version started this load.
-        if identity.earlier is not None and read_chunk_tokens(log, identity.earlier):
-            load_id = identity.earlier
     warnings = {**check_batch(batch), **batch.warnings}
     # Capture the epoch first: the resume position is valid only within it.
     initial_end = read_log_end(log)

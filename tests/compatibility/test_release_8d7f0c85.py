@@ -24,7 +24,14 @@ ORDERS = [(1, "paid", False), (2, "new", True), (4, "new", False)]
 MEMBERS = [(1, "plus", False), (2, "basic", True), (3, "basic", False)]
 # As that release reports them. The erasure came after the last publish of orders.
 STATES = ["current", "current", "behind"]
-MEMBER_RULES = ["input.hazards", "soft.delete.values", "quarantine.raw", "max.compaction.lag.ms", "file_order"]
+MEMBER_RULES = [
+    "input.hazards",
+    "soft.delete.values",
+    "quarantine.raw",
+    "max.compaction.lag.ms",
+    "restore",
+    "file_order",
+]
 
 
 @pytest.fixture
@@ -72,10 +79,10 @@ def test_is_readable_and_lists_its_rules_without_spark(folder, cli):
 
     planned = lake.upgrade(dry_run=True)
     assert name_rules(planned.rules["members"]) == MEMBER_RULES
-    assert name_rules(planned.rules["orders"]) == ["hazards", "file_order"]
+    assert name_rules(planned.rules["orders"]) == ["hazards", "restore", "file_order"]
     assert (planned.done, planned.warnings) == ([], [])
     assert json.loads(cli("lake upgrade --dry-run --json").out)["rules"] == planned.rules
-    assert "members: 5 rules would change\n  input.hazards: warn -> fail." in cli("lake upgrade --dry-run").out
+    assert "members: 6 rules would change\n  input.hazards: warn -> fail." in cli("lake upgrade --dry-run").out
 
     (warning,) = lake.upgrade({}, dry_run=True).warnings
     assert "No configuration was found for accounts, members, orders" in warning

@@ -29,14 +29,13 @@ def test_identity_ignores_argument_order(tmp_path: Path, monkeypatch: pytest.Mon
     """Shell glob order depends on the locale, but files are always read in path order."""
     upper, lower = write_records(tmp_path / "B.ndjson", "b"), write_records(tmp_path / "a.ndjson", "a")
     identities = identify_files([upper, lower])
-    assert (identities, identities.text, identities.earlier) == (
+    assert (identities, identities.text, identities.as_given) == (
         identify_files([lower, upper]),
         identify_files([lower, upper]).text,
         None,
     )
     assert identities.text.startswith("B.ndjson:2:")
-    # Older versions computed an order-dependent identity.
-    assert identify_files([lower, upper]).earlier not in (None, identities.text)
+    assert identify_files([lower, upper]).as_given not in (None, identities.text)
     monkeypatch.chdir(tmp_path)
     assert (
         identify_files(["a.ndjson", "B.ndjson"]) == identify_files(["./B.ndjson", f"{tmp_path}/a.ndjson"]) == identities
@@ -115,10 +114,3 @@ def test_growing_file_is_appended_once(lake: Lake, tmp_path: Path, monkeypatch: 
     for repeated in (False, True):
         assert json.loads(job(path))["repeated"] is repeated
     assert [row["key"] for row in topic.read().collect()] == ["a", "b"]
-    # A batch written by an older version, under its order-dependent identity.
-    later, earlier = write_records(tmp_path / "later.ndjson", "d"), write_records(tmp_path / "earlier.ndjson", "c")
-    known = identify_files([later, earlier])
-    assert known.earlier is not None
-    topic.append([later, earlier], token=known.earlier)
-    assert topic.load([later, earlier], identity=known).found == 0
-    assert topic.load([earlier, later], identity=identify_files([earlier, later])).found == 1

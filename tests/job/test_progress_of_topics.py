@@ -16,7 +16,7 @@ from tests.job.test_progress import on_a_terminal
 from tests.tables import unpack_lake
 
 TOPICS = ["orders", "prices", "shop"]
-SOURCE = {"kind": "file", "files": 1, "records": 2, "batches": []}
+SOURCE = {"source": "in", "kind": "file", "files": 1, "records": 2, "batches": [], "skipped": {}, "waiting": {}}
 RUN_ALL = """
 import sys, time
 from lakelog.cli.main import main

@@ -6,6 +6,8 @@ from types import SimpleNamespace
 
 import pytest
 
+from lakelog.log.stored_rows import LedgerRow, StoredRow
+from lakelog.maintenance.upgrade import ledger_rules
 from lakelog.maintenance.upgrade.rules import OldTopic, combine_properties, list_changes, list_texts
 from lakelog.model.config import TopicConfig
 from lakelog.model.ordering import OrderingRule
@@ -111,3 +113,28 @@ AVRO = {"value": "avro", "schema.registry.url": "http://127.0.0.1:8081"}
 )
 def test_the_rules_of_a_source(source, options, rules, tmp_path):
     assert describe(source, tmp_path, **options) == rules
+
+
+def build_row(kind, **content):
+    return kind(segment=0, offset=0, epoch=0, batch="b", appended_ms=1000, content=content)
+
+
+DATABASE_READ = build_row(LedgerRow, more={"layout": "x"})
+REPLICA = {"replica.of": "shop/public.orders"}
+
+
+@pytest.mark.parametrize(
+    ("row", "settings", "rules"),
+    [
+        (DATABASE_READ, REPLICA, ["max.message.bytes"]),
+        (DATABASE_READ, {**REPLICA, "max.message.bytes": "5"}, []),
+        (build_row(LedgerRow, more=None), {}, ["restore"]),
+        (build_row(StoredRow, token="a.csv:2:f#0", load="f"), {}, ["append"]),
+        (build_row(StoredRow, token="a.csv:2:f#0", load="f"), {"producer.id.expiration.ms": "1"}, []),
+        (build_row(StoredRow, token="numbered:a.csv:2:f#0", load="f"), {}, []),
+    ],
+)
+def test_the_rules_that_depend_on_the_ledger(row, settings, rules, monkeypatch):
+    monkeypatch.setattr(ledger_rules, "read_token_rows", lambda log, condition: [row])
+    changes = ledger_rules.list_changes(SimpleNamespace(config=TopicConfig(settings)), now=2000)
+    assert name_rules(list_texts(changes)) == rules

@@ -29,8 +29,6 @@ if TYPE_CHECKING:
 RANK_FORMAT = "%09d "
 RANK_PREFIX = r"^\d{9} "
 NUMBER = re.compile("0*([0-9]+)")
-# The order of earlier releases, with day10 before day9. A bulk load that they started has to continue in it.
-BY_CHARACTER = "character"
 
 
 def format_file_path(source: str) -> str:

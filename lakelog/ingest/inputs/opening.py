@@ -13,7 +13,7 @@ from lakelog.errors import NOTHING_WRITTEN, InvalidRequest, NotReady
 from lakelog.ingest.columns import fold_name, is_struct, list_names, match_aliases
 from lakelog.ingest.files import archives, arrow, csv, csv_files, delta, parquet, partitions
 from lakelog.ingest.files.detection import CsvSettings
-from lakelog.ingest.files.file_order import BY_CHARACTER, describe_reordering, list_as_given, rank_sources, sort_paths
+from lakelog.ingest.files.file_order import describe_reordering, list_as_given, rank_sources, sort_paths
 from lakelog.ingest.files.file_set import name_each_file_once, require_unchanged
 from lakelog.ingest.files.lines import read_lines
 from lakelog.ingest.files.ndjson import serialize_records
@@ -229,8 +229,7 @@ def open_files(
     origin = replace(opened.origin, formats=options.formats)
     is_dms = options.mapping.preset == DMS
     is_given = options.order == "given" and len(paths) > 1
-    if options.order != BY_CHARACTER:
-        uris = sort_paths(uris)
+    uris = sort_paths(uris)
     if is_given:
         uris = sorted(list_as_given(spark, named, uris), key=lambda uri: not options.mapping.is_full_load(uri))
     elif is_dms:

@@ -83,7 +83,8 @@ def change_hazard_policy(topic: OldTopic) -> Iterator[Change]:
     if topic.config.is_set(HAZARD_POLICY) and topic.config.text(HAZARD_POLICY) not in ("warn", "ignore"):
         yield Change(
             "hazards: input that only warned now stops if it would publish a wrong row, such as a dump that lacks keys"
-            " without sync, tied rows that differ, or an update that a filter skips."
+            " without sync, a file that is cut off, tied rows that differ, an update that a filter skips, NULL as CSV"
+            " text, or a row that is marked as deleted without delete_when."
         )
 
 

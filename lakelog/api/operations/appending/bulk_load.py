@@ -13,14 +13,13 @@ from lakelog.api.operations.appending.checklist import CHECKS, CORRECTED_FILES, 
 from lakelog.api.operations.appending.hazard_scope import scope_hazards
 from lakelog.checks.check import Input
 from lakelog.errors import NOTHING_WRITTEN, Refused
-from lakelog.ingest.files.file_order import BY_CHARACTER, sort_paths
+from lakelog.ingest.files.file_order import sort_paths
 from lakelog.ingest.identity import InputIdentity
 from lakelog.ingest.inputs.mapping import translate_mapping_errors
 from lakelog.ingest.inputs.opening import FileOptions, list_paths
 from lakelog.ingest.inputs.renames import advise_on_renames
 from lakelog.log import bulk
 from lakelog.log.append import AppendOptions, CapturedEnd, capture_end
-from lakelog.log.tokens import read_chunk_tokens
 from lakelog.metadata.tail import LogEnd
 from lakelog.model.mapping import RowMapping
 from lakelog.model.results import Loaded
@@ -49,7 +48,7 @@ def load_files(
     captured = CapturedEnd(context.prepare_write(), cached=False)
     now = context.clock()
     if isinstance(identity, InputIdentity):
-        identity, files = _choose_order(context, identity, files)
+        identity = _add_order(identity, files)
     _reject_correction(context, source, captured.end)
     opener = build_opener(context, source, files, mapping)
     gate = create_append_gate(context, whole=True, now=now)
@@ -105,13 +104,9 @@ def _reject_correction(context: TopicContext, source: str | Sequence[str], end: 
         )
 
 
-def _choose_order(
-    context: TopicContext, identity: InputIdentity, files: FileOptions
-) -> tuple[InputIdentity, FileOptions]:
-    """Return the identity and the options of a load. A load that has begun must continue in the same file order."""
+def _add_order(identity: InputIdentity, files: FileOptions) -> InputIdentity:
+    """Return the identity of a load, which includes its file order. It resumes by counting records in that order."""
     places = sorted({place for place, _, _ in identity.seen})
     if files.order == "given" or sort_paths(places) == places:
-        return identity.in_order(files.order), files
-    if any(read_chunk_tokens(context.log, text) for text in (identity.text, identity.earlier) if text):
-        return identity, replace(files, order=BY_CHARACTER)
-    return replace(identity, text=f"numbered:{identity.text}", earlier=None), files
+        return identity.in_order(files.order)
+    return replace(identity, text=f"numbered:{identity.text}", as_given=None)

@@ -72,7 +72,7 @@ def list_changes(context: TopicContext) -> list[Change]:
     changes = rules.list_changes(OldTopic(context.name, context.properties, context.lake_defaults(), context.clock()))
     # A repair converts a log before it has made the rows readable.
     with contextlib.suppress(Damaged):
-        changes += ledger_rules.list_changes(context.log)
+        changes += ledger_rules.list_changes(context.log, now=context.clock())
     return changes
 
 
