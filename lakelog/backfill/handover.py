@@ -101,7 +101,7 @@ class Handover:
         converted = self._convert(records).withColumn("is_left_out", F.expr(is_left_out))
         return self._append(converted.filter("NOT (is_left_out OR is_excluded) AND problem IS NULL"))
 
-    def find_pending(self, *, compares_values: bool) -> Pending:
+    def find_pending(self, *, has_same_mapping: bool, compares_values: bool) -> Pending:
         """Find the lost rows that the merged new topic lacks. Unless it ``compares_values``, it has none of them.
 
         Cost: none without gaps. Otherwise it reads both latest tables, and all that the Kafka and Delta sources have.
@@ -110,8 +110,8 @@ class Handover:
             return Pending()
         winners, is_exact = self._select_lost(self._read_winners(), self._gaps, doubts_flagged=self._doubts_flagged)
         rows = self._convert(winners).filter("NOT is_excluded")
-        rows = rows.join(self._read_new_rows(), F.expr("key = new_key"), "left")
-        rows = rows.filter(F.col("problem").isNotNull() | self._is_needed(compares_values=compares_values))
+        rows = rows.join(self._read_new_rows(has_same_mapping=has_same_mapping), F.expr("key = new_key"), "left")
+        rows = rows.filter(self._is_needed(compares_values=compares_values))
         with tables.translate_errors(self._old.name):
             rows = frames.checkpoint_lazily(rows, ordered=False)
             counts = rows.selectExpr("count_if(NOT tombstone)", "count_if(tombstone)", "min(problem)").collect()[0]
@@ -174,8 +174,9 @@ class Handover:
             converted = reshape.convert_records(flat, new)
         except InvalidRequest:
             problem = "a column has no lossless conversion to its new type"
+            key = original["key"] if self._old.types.key == new.types.key else F.lit(None).cast(new.types.key)
             converted = flat.select(
-                F.lit(None).cast(new.types.key).alias("key"),
+                key.alias("key"),
                 F.lit(None).cast(new.types.value).alias("value"),
                 F.lit(None).cast("string").alias("problem"),
                 reshape.ORIGINAL,
@@ -194,14 +195,14 @@ class Handover:
         )
         return rows.withColumn("version", new.rule.version())
 
-    def _read_new_rows(self) -> DataFrame:
+    def _read_new_rows(self, *, has_same_mapping: bool) -> DataFrame:
         """Read the new topic's latest rows. ``is_unseen`` marks those from input that the live topic has not loaded."""
         new = self._new.log
         state = read_topic_state(new)
         appends = Appends(new, state.end.version)
         rows = mark_gaps(new, read_fresh_rows(new, state), self._list_unseen_files(appends), "is_unseen")
-        if streamed := self._list_unseen_streams(appends, state):
-            # A load from a stream mixes both. What the live log has too is not new.
+        # A load from a stream mixes both. What the live log has too is not new, which only equal values can show.
+        if has_same_mapping and (streamed := self._list_unseen_streams(appends, state)):
             seen = self._convert(self._read_records()).selectExpr(f"{CHANGE} AS seen").distinct()
             rows = mark_gaps(new, rows, streamed, "is_streamed").join(seen, F.expr(f"{CHANGE} = seen"), "left")
             rows = rows.withColumn("is_unseen", F.expr("is_unseen OR (is_streamed AND seen IS NULL)"))
@@ -242,7 +243,9 @@ class Handover:
         # Without a version, a delete protects nothing once its key is gone.
         is_idle = is_plain_delete & F.expr("version IS NULL AND coalesce(new_tombstone, true)")
         is_outranked = F.expr("version < new_version OR (is_unseen AND NOT coalesce(version > new_version, false))")
-        return ~F.coalesce(is_shown | is_idle | is_outranked, F.lit(False))
+        # The value and the version of a record that does not fit are unknown.
+        fits = F.col("problem").isNull()
+        return ~F.coalesce((fits & (is_shown | is_idle)) | is_outranked, F.lit(False))
 
     def _append(self, rows: DataFrame) -> int:
         """Append records as they are. They have passed the checks once, when the live topic took them."""

@@ -174,7 +174,8 @@ class Successor(ABC):
     ) -> tuple[int, int]:
         """Copy the lost rows that the merged topic lacks, or stop. Return how many were kept and dropped."""
         choice = self.options.lost_rows
-        pending = handover.find_pending(compares_values=choice == KEEP or not changes.reasons)
+        is_same = not changes.reasons
+        pending = handover.find_pending(has_same_mapping=is_same, compares_values=is_same or choice == KEEP)
         if choice == DROP or not pending.total:
             return 0, pending.total
         obstacle = None

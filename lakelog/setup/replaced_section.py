@@ -81,6 +81,10 @@ class SectionEdit:
         is_flag_open = bool(request.infers_flag_type)
         return bool(self._changed or self._list_named() - self._columns.keys()) or request.history or is_flag_open
 
+    def is_empty(self) -> bool:
+        """Return whether the request changes nothing in the section."""
+        return self.apply(None) == {**self._existing, "sources": list_sources(self._existing)}
+
     def is_declared_in_full(self) -> bool:
         """Return whether no type was inferred, so that another sample would change none."""
         return not any(map(self._is_inferred, self._columns))

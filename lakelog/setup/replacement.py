@@ -2,13 +2,13 @@
 
 from __future__ import annotations
 
-from dataclasses import replace
+import contextlib
 from typing import TYPE_CHECKING, Any
 
 from lakelog.api.operations.topics.declarations import check_creation
 from lakelog.backfill.backfill import backfill_topic
 from lakelog.backfill.successor import BackfillOptions
-from lakelog.errors import NOTHING_WRITTEN, InvalidRequest
+from lakelog.errors import NOTHING_WRITTEN, InvalidRequest, NotFound
 from lakelog.metadata.tail import scan_log_end
 from lakelog.model.hints import name_invocation, spell_command
 from lakelog.project.settings import Settings
@@ -42,7 +42,7 @@ class Replacement(Course):
         self._has_known_source = False
 
     def draft(self, request: SetupRequest) -> Section:
-        """Edit the section. The source is sampled only if the edit can change its columns."""
+        """Edit the section. Inferred types follow a new sample if the edit can change columns, or is empty."""
         self._request = request
         lake = self.store.open_lake()
         topic = self._topic = open_existing(lake, request.topic)
@@ -60,7 +60,11 @@ class Replacement(Course):
         has_records = topic is not None and any(scan_log_end(topic.log).ends().values())
         derived = None
         if edit.needs_sample() or not (has_records or edit.is_declared_in_full()):
-            derived = self.derive(replace(edit.complete_request(), keeps_formats=has_records))
+            derived = self.derive(edit.complete_request())
+        elif edit.is_empty() and not edit.is_declared_in_full():
+            # The input may have been corrected. If it is gone instead, the backfill keeps the rows.
+            with contextlib.suppress(NotFound):
+                derived = self.derive(edit.complete_request())
         section = edit.apply(derived)
         self.kept_options = edit.source.keys() - request.source_table.keys()
         self.properties = self.store.remember(request, section)

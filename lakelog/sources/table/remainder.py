@@ -1,4 +1,4 @@
-"""Find what a Delta table can still deliver, before a replacement or a restore relies on reading it again."""
+"""Find what a Delta table can still deliver, before a backfill or a restore relies on reading it again."""
 
 from __future__ import annotations
 
@@ -72,7 +72,7 @@ def _plan_handover(topic: Topic, source: TableSettings, skipped: Collection[str]
     try:
         commits = list(read_commits(topic.spark, source.ref, RECENT_COMMITS).values())
     except LakelogError:
-        # A source that cannot be read must not stop the replacement. The next run reports it.
+        # A source that cannot be read is reported by the backfill's load.
         return Handover()
     properties = topic._context.properties
     reverted = {item.name for item in list_loaded_versions(Appends(topic.log), source) if item.is_reverted}

@@ -56,13 +56,13 @@ def _is_staging_table(commits: Sequence[Commit]) -> bool:
 def plan_handover(
     topic: str, table: str, commits: Sequence[Commit], *, consumed: int | None, repeats_reverted: bool
 ) -> Handover:
-    """Decide where the replacement of a topic starts to read a table of events.
+    """Decide where a backfill starts to read a table of events.
 
     Args:
         commits: The table's newest commits, oldest first.
         consumed: The last version that the topic has no need to load, if that is known.
-        repeats_reverted: Some reverted input cannot be kept out. The user is told to correct the table before the next
-            run, which must therefore read it as it is by then.
+        repeats_reverted: Some reverted input cannot be kept out. The user is told to correct the table, so it must be
+            read as it is now.
     """
     if not _is_staging_table(commits):
         return Handover()
@@ -72,15 +72,11 @@ def plan_handover(
     if unread := [commit.version for commit in deliveries if commit.version < cleared]:
         warnings.append(
             f"{table} has had {format_count(len(unread), 'version')} that the topic has not loaded and that later"
-            f" batches have replaced, from version {unread[0]} on. The replacement does not load them either. To keep"
+            f" batches have replaced, from version {unread[0]} on. The backfill does not load them either. To keep"
             f" their rows, run `{spell_command('run', topic)}` before it."
         )
     if not repeats_reverted:
         return Handover(Start(commits[-1].version, commits[-1].fingerprint)._asdict(), warnings)
-    warnings.append(
-        f"{table} is overwritten by its batches, and the next run reads only the batch that it has by then. Stop"
-        " the job that writes it until that run has finished, or the rows of the batches before that one are lost."
-    )
     return Handover(None, warnings)
 
 
