@@ -72,6 +72,15 @@ def backfill_topic(
         )
 
 
+def complete_switch(base: BaseLake, name: str) -> None:
+    """Complete a topic's interrupted switch, if it has one, so that the topic can be opened again."""
+    lake = LakeContext(base.spark, base.root, base.clock)
+    if lake.is_lake() and side_topics.read_state(lake.table, name).switch is not None:
+        lock = table_lock(lake.spark, TableRef.of(lake.root, name, "backfill"))
+        with hints_for_topic(name), own_session.run_operation(lake.spark), lock:
+            _resume_switch(lake, name, BackfillOptions())
+
+
 def _resume_switch(lake: LakeContext, name: str, options: BackfillOptions) -> Backfilled | None:
     """Complete an interrupted switch. Return its result if the call asks for the same, and otherwise None."""
     if options.dry_run:

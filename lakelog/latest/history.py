@@ -19,9 +19,7 @@ from lakelog.latest.period_ids import build_period_id_sql
 from lakelog.latest.views import build_select_list
 from lakelog.model.derived import HAS_DERIVED_VERSION
 from lakelog.model.equality import build_comparable_sql
-from lakelog.model.hints import cli_hint
 from lakelog.model.names import quote_identifier
-from lakelog.model.text import choose_hint
 from lakelog.model.topic_log import TopicLog
 from lakelog.model.tracked_columns import list_tracked_columns
 from lakelog.model.warning import warn
@@ -52,10 +50,9 @@ def warn_if_incomplete(log: TopicLog, state: TopicState) -> None:
 
 def describe_skipped_changes(name: str) -> str:
     """Return the warning for a file that came too late for some of its records to be appended."""
-    repeat = choose_hint("call init() again with replace=True", f"repeat the topic's {cli_hint('init')} with --replace")
     return (
         f"The history lacks the skipped changes of {name}. To rebuild it from the source's files in their order,"
-        f" {repeat}, and run the topic."
+        " backfill the topic."
     )
 
 

@@ -6,7 +6,7 @@ import contextlib
 from typing import TYPE_CHECKING, Any
 
 from lakelog.api.operations.topics.declarations import check_creation
-from lakelog.backfill.backfill import backfill_topic
+from lakelog.backfill.backfill import backfill_topic, complete_switch
 from lakelog.backfill.successor import BackfillOptions
 from lakelog.errors import NOTHING_WRITTEN, InvalidRequest, NotFound
 from lakelog.metadata.tail import scan_log_end
@@ -41,6 +41,11 @@ class Replacement(Course):
         self._has_predecessor = False
         self._has_known_source = False
 
+    def resume(self, request: SetupRequest) -> None:
+        """Complete the switch of an interrupted attempt."""
+        if not request.dry_run:
+            complete_switch(self.store.open_lake(), request.topic)
+
     def draft(self, request: SetupRequest) -> Section:
         """Edit the section. Inferred types follow a new sample if the edit can change columns, or is empty."""
         self._request = request
@@ -63,7 +68,7 @@ class Replacement(Course):
             derived = self.derive(edit.complete_request())
         elif edit.is_empty() and not edit.is_declared_in_full():
             # The input may have been corrected. If it is gone instead, the backfill keeps the rows.
-            with contextlib.suppress(NotFound):
+            with contextlib.suppress(InvalidRequest, NotFound):
                 derived = self.derive(edit.complete_request())
         section = edit.apply(derived)
         self.kept_options = edit.source.keys() - request.source_table.keys()

@@ -136,6 +136,10 @@ class Course(ABC):
         scratch.current.set(scratch.ScratchSpace(lake.root, directory, lake.clock))
         return lake.spark
 
+    def resume(self, request: SetupRequest) -> None:
+        """Complete what an interrupted attempt has left, if the topic cannot be read until then."""
+        return
+
     @abstractmethod
     def draft(self, request: SetupRequest) -> Section:
         """Return the topic's section. Writes nothing."""
@@ -222,6 +226,7 @@ def plan_setup(request: SetupRequest, course: Course) -> SetupPlan:
     Raises:
         InvalidRequest: The source cannot be sampled, a choice is missing, or the topic is set up differently already.
     """
+    course.resume(request)
     request = _add_earlier_settings(request, course.store)
     try:
         section = course.draft(request)

@@ -2,7 +2,7 @@
 
 import pytest
 
-from lakelog import Lake, LakelogWarning
+from lakelog import Lake, Refused
 from lakelog.checks.erased_native import format_keys
 from lakelog.checks.erased_records import MAY_BE_NEW
 from lakelog.latest.erasure import erased
@@ -95,7 +95,7 @@ def test_consumed_files_stay_out_without_versions(lake, tmp_path):
     config = init_people(lake, folder, order_by="none", types="id STRING", replace=True)
     topic = lake.topic("people")
     topic.erase("3")
-    assert run(lake, config).counts["erased"] == 3
+    run(lake, config)
     assert read_published(lake) == {1: "corrected"}
     assert len(topic.status().erasures) == 2
 
@@ -138,10 +138,9 @@ def test_a_copy_by_an_earlier_release_keeps_consumed_files_out_of_its_replacemen
     clock.tick(1)
     lake.copy_topic("original", "people")
     delete_notes(lake)
-    with pytest.warns(LakelogWarning) as warned:
-        config = init_people(lake, folder, replace=True)
-    assert any("may bring their keys back" in str(warning.message) for warning in warned)
-    assert run(lake, config).counts["erased"] == 1
+    with pytest.raises(Refused, match="did not record which input had been read"):
+        init_people(lake, folder, replace=True)
+    init_people(lake, folder, replace=True, confirm=True)
     assert read_published(lake) == {1: "one"}
 
 

@@ -138,9 +138,10 @@ def test_commands_and_jobs_name_the_view(spark, schema, inbox, cli, capsys):
 def test_a_replacement_keeps_the_choice_and_a_missing_view_is_not_named(spark, schema, inbox):
     lake = Lake(spark, schema)
     init(lake, inbox, settings={"publish.table": False})
-    with pytest.warns(LakelogWarning, match=f"The view {schema}.orders is empty until then"):
+    with pytest.warns(LakelogWarning):
         init(lake, inbox, replace=True)
     orders = lake.topic("orders")
+    assert read(spark, f"{schema}.orders") == FIRST_ROWS
     assert orders.status().view == f"{schema}.orders"
     assert orders.config.flag("deletion.vectors.auto")
     spark.sql(f"DROP VIEW {schema}.orders")

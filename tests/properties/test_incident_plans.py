@@ -22,7 +22,7 @@ EFFECTS = {
     "restore": lambda before, after: after.rows != before.rows and before.state.loaded - after.state.loaded,
     "recover": lambda before, after: len(before.state.loaded - after.state.loaded) == 1 and after.state.loaded,
     "undo": lambda before, after: after.rows != before.rows and after.state == before.way_back,
-    "replace": lambda before, after: after.rows == before.rows and before.state.loaded and not after.state.loaded,
+    "replace": lambda before, after: before.state.loaded and not after.waiting and after.timeline == (after.state,),
     "copy": lambda before, after: after.rows == before.rows and after.copies > before.copies,
     "compact": lambda before, after: after.rows == before.rows and after.compacted > before.compacted,
     "erase": lambda before, after: len(after.rows) == len(before.rows) - 1,
@@ -42,10 +42,9 @@ def list_effective(planned):
 
 
 def reload(model):
-    """Return the rows after a replacement and a run."""
+    """Return the rows after a replacement."""
     (replaced,) = operations.replace_topic(model, Random(0))
-    (ran,) = operations.run(replaced.model, Random(0))
-    return ran.model.rows
+    return replaced.model.rows
 
 
 @pytest.mark.parametrize("source", SOURCES, ids=lambda source: source.name)
@@ -67,7 +66,9 @@ def test_sequence_shows_what_a_replacement_forgets(source):
     # A table of current rows and a dump have every row.
     if source.keeps != sources.CURRENT_ROWS and source.kind != sources.DUMPS:
         (replaced,) = operations.replace_topic(model, Random(0))
-        assert any(change.op != "D" for load in replaced.model.state.loads for change in load.changes)
+        assert any(
+            change.op != "D" for load in replaced.model.state.loads if not load.numbers for change in load.changes
+        )
 
 
 def test_fixed_sequences_share_out_the_operations_and_damages():

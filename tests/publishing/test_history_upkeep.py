@@ -114,7 +114,7 @@ def test_a_copy_takes_both_tables_and_a_deletion_leaves_them(lake, tmp_path):
     assert DeltaTable(table).to_pyarrow_table(engine="datafusion").num_rows == len(before)
 
 
-def test_a_replaced_topic_keeps_its_periods_until_the_reload(lake, tmp_path):
+def test_a_backfill_rewrites_the_history_table_in_the_new_types(lake, tmp_path):
     source = tmp_path / "in"
     source.mkdir()
     (source / "1.csv").write_text("id,plan,since\n1,free,2024-01-01\n1,pro,2024-01-05\n")
@@ -122,12 +122,9 @@ def test_a_replaced_topic_keeps_its_periods_until_the_reload(lake, tmp_path):
     options["settings"] = {"publish.table": False, "publish.history.table": True}
     lake.run(lake.init("plans", source, **options))
 
-    with pytest.warns(LakelogWarning, match="and the rows of .*plans/history"):
-        config = lake.init("plans", source, types="id STRING", replace=True, **options)
+    with pytest.warns(LakelogWarning):
+        lake.init("plans", source, types="id STRING", replace=True, **options)
     plans = Lake(lake.spark, lake.root).topic("plans")
-    with pytest.raises(Refused, match="plans/history keeps its earlier rows"):
-        plans.publish()
-    assert list_periods(plans) == [(1, "free", 1, 5), (1, "pro", 5, None)]
-    lake.run(config)
+    assert list_periods(plans) == [("1", "free", 1, 5), ("1", "pro", 5, None)]
     assert dict(read_table(plans).dtypes)["id"] == "string"
     assert_equals_view(plans)

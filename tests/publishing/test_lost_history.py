@@ -1,6 +1,5 @@
 """No command loses history in silence."""
 
-import re
 import shutil
 from dataclasses import replace
 from pathlib import Path
@@ -10,10 +9,9 @@ import pytest
 from deltalake import DeltaTable, write_deltalake
 
 from lakelog import Damaged, Lake, LakelogWarning, Refused
-from lakelog.api.binding.lake_table import LakeTable
+from lakelog.backfill import switch
 from lakelog.errors import InvalidConfig
 from lakelog.model.log_state import TRUNCATE, Intent, PartitionState
-from lakelog.project.draft import ConfigDraft
 from tests.job.catalogs import create_schema
 from tests.job.incidents import deliver
 from tests.job.kills import Killed, die_after
@@ -61,8 +59,6 @@ def test_replacement_of_an_overwritten_dump_needs_a_confirmation(spark, cli):
     assert len(run(cli, "history plans_copy --format csv").out.splitlines()) == 1 + 3
 
     assert "loses them" in run(cli, f"{DUMPS} --replace --yes --confirm").err
-    assert read_plans() == ["free", "free", "pro"]
-    run(cli, "run plans")
     assert read_plans() == ["free", "pro"]
 
     # The table that a deleted topic has left is the only copy.
@@ -70,62 +66,25 @@ def test_replacement_of_an_overwritten_dump_needs_a_confirmation(spark, cli):
     assert "2 periods" in run(cli, f"{DUMPS} --history --replace --yes", code=4).err
 
 
-def hand_over_to_copy(cli, declared="true"):
+def hand_over_to_copy(cli):
     """Let the copy `tiers` take over both tables of `plans`, deliver a change, and return the copy's replacement."""
     deliver("plans_2024-01-01.csv", "1,free", header="id,plan")
     run(cli, f"{DUMPS} --history")
     run(cli, "run --all")
     run(cli, "topic copy plans tiers --take-published")
-    project = Path("lakelog.toml")
-    renamed = project.read_text().replace("[topics.plans]", "[topics.tiers]")
-    edited, count = re.subn(r'(?<=publish.history.table)("? = )true', rf"\1{declared}", renamed)
-    assert count == 1
-    project.write_text(edited)
     run(cli, "topic delete plans --yes")
 
     deliver("plans_2024-01-02.csv", "1,pro", header="id,plan")
     return f"{DUMPS.replace('plans', 'tiers')} --history --replace --yes --confirm"
 
 
-def kill_before_saving(cli, command):
-    with pytest.MonkeyPatch.context() as patch:
-        patch.setattr(ConfigDraft, "write", die_after(ConfigDraft.write, 0))
-        with pytest.raises(Killed):
-            cli(command)
-
-
 @pytest.mark.long
-@pytest.mark.parametrize(("declared", "is_killed"), [("true", False), ("true", True), ('"./periods/{topic}"', True)])
-def test_replacement_of_a_copy_keeps_the_history_table_that_it_took_over(spark, cli, declared, is_killed):
-    replacement = hand_over_to_copy(cli, declared)
-    if is_killed:
-        kill_before_saving(cli, replacement)
-        assert "Repeat the init with --replace" in run(cli, "apply", code=2).err
-    run(cli, replacement)
+def test_replacement_of_a_copy_keeps_the_history_table_that_it_took_over(spark, cli):
+    run(cli, hand_over_to_copy(cli))
     run(cli, "run --all")
 
     assert read_plans() == ["free", "pro"]
     assert not Path("lake/tiers/history").exists()
-    assert not Path("periods").exists()
-
-
-@pytest.mark.long
-def test_apply_completes_the_replacement_of_a_copy_only_if_it_keeps_the_tables(spark, cli):
-    kill_before_saving(cli, hand_over_to_copy(cli))
-    said = run(cli, "apply", code=2).err
-
-    advised = dict(re.findall(r'"(publish[\w.]+)" = ("[^"]+")', said))
-    assert list(advised) == ["publish.table", "publish.history.table"]
-    project = Path("lakelog.toml")
-    for setting, value in advised.items():
-        project.write_text(project.read_text().replace(f'"{setting}" = true', f'"{setting}" = {value}'))
-    run(cli, "apply")
-    run(cli, "apply")
-    run(cli, "run --all")
-
-    assert read_plans() == ["free", "pro"]
-    assert DeltaTable("lake/plans/published").to_pyarrow_table(engine="datafusion")["plan"].to_pylist() == ["pro"]
-    assert not Path("lake/tiers/published").exists() and not Path("lake/tiers/history").exists()
 
 
 @pytest.mark.long
@@ -135,32 +94,6 @@ def test_replacement_of_a_copy_moves_a_table_on_request(spark, cli):
 
     assert DeltaTable("lake/tiers/published").to_pyarrow_table(engine="datafusion")["plan"].to_pylist() == ["pro"]
     assert read_plans() == ["free", "pro"]
-
-
-@pytest.mark.long
-def test_apply_keeps_the_table_of_an_interrupted_copy_over_connect_in_a_catalog(spark):
-    deliver("plans_1.csv", "1,free", header="id,plan")
-    with create_schema(spark) as schema, connect_to(spark) as client:
-        lake = Lake(client, schema)
-        lake.run(lake.init("plans", "./in", key_columns="id"))
-        lake.copy_topic("plans", "tiers", take_published=True)
-        deliver("plans_2.csv", "1,pro", header="id,plan")
-        with pytest.MonkeyPatch.context() as patch:
-            patch.setattr(LakeTable, "register_topic", die_after(LakeTable.register_topic, 0))
-            with pytest.warns(LakelogWarning), pytest.raises(Killed):
-                lake.init("tiers", "./in", key_columns="id", replace=True, yes=True)
-
-        settings = {"publish.table": True}
-        section = {"key": "id BIGINT", "value": "plan STRING", "sources": ["./in"], "settings": settings}
-        project = {"topics": {"tiers": section}}
-        advice = f'replace=True, or declare "publish.table" = "{schema}.plans_published"'
-        with pytest.raises(InvalidConfig, match=re.escape(advice)):
-            lake.apply(project)
-        settings["publish.table"] = f"{schema}.plans_published"
-        lake.apply(project)
-        lake.run(project)
-
-        assert [row.plan for row in client.table(f"{schema}.plans_published").collect()] == ["pro"]
 
 
 @pytest.mark.long
@@ -181,7 +114,7 @@ def test_interrupted_replacement_keeps_a_named_history_table_over_connect_in_a_c
 
         choices |= {"replace": True, "yes": True, "confirm": True}
         with pytest.MonkeyPatch.context() as patch:
-            patch.setattr(LakeTable, "register_topic", die_after(LakeTable.register_topic, 0))
+            patch.setattr(switch, "finish", die_after(switch.finish, 0))
             with pytest.warns(LakelogWarning), pytest.raises(Killed):
                 lake.init("plans", "./bronze", **choices)
         lake.run(lake.init("plans", "./bronze", **choices))
@@ -200,7 +133,7 @@ def test_topic_with_only_the_view_gets_warnings(spark, cli):
     init = f"{DUMPS} --order-by since --set history.keep=true --set publish.table=false"
     run(cli, init)
     run(cli, "run --all")
-    assert "No source can deliver" not in run(cli, f"{init} --replace --dry-run").err
+    assert "No source can deliver" not in run(cli, "backfill plans --dry-run").err
     run(cli, "snapshot create plans --name good")
     assert "The history would lose" in run(cli, "truncate plans --to-snapshot good --dry-run").err
 

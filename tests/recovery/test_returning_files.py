@@ -48,7 +48,7 @@ def test_an_archived_and_a_corrected_file_return_after_a_later_one(enter):
     assert read_amounts() == {1: 1, 2: 2, 3: 3, 4: 4}
 
 
-def test_earlier_deliveries_under_a_name_survive_a_reload_and_are_named_before_a_replacement(enter):
+def test_earlier_deliveries_under_a_name_survive_a_reload_and_a_backfill(enter):
     deliver("orders.csv", "1,1")
     enter(INIT)
     enter("run --all")
@@ -58,7 +58,8 @@ def test_earlier_deliveries_under_a_name_survive_a_reload_and_are_named_before_a
     enter(re.search("`lakelog (revert .* --reload)`", enter("run --all"))[1])
     enter("run --all")
     assert read_amounts() == {1: 1, 2: 2}
-    assert "Only the newest delivery of orders.csv" in enter(f"{INIT} --replace --dry-run")
+    assert "Kept 1 record" in enter(f"{INIT} --replace")
+    assert read_amounts() == {1: 1, 2: 2}
 
 
 def test_a_late_dump_loads_after_the_newer_one_is_reverted(enter):

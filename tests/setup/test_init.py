@@ -11,6 +11,7 @@ import pytest
 
 from lakelog.cli.console.context import CommandContext
 from tests.job.catalogs import create_schema
+from tests.printed import run_printed
 from tests.sources.kafka.broker import running
 from tests.sources.kafka.topics import Message, create, produce
 
@@ -182,8 +183,10 @@ def test_replace_keeps_named_and_unrelated_tables_in_a_catalog(spark, cli):
         identity = spark.sql(f"DESCRIBE DETAIL {schema}.report").first()["id"]
 
         Path("in/1.csv").write_text("product_id,unit_price,updated_at,op\nA7,high,2026-05-07,I\n")
-        assert f"the rows of {schema}.report" in cli(INIT).err
-        succeed(cli, f"{INIT} --replace --yes")
+        assert "add --replace" in cli(INIT).err
+        # The overwritten file had rows that do not fit the new types.
+        stopped = cli(f"{INIT} --replace --yes")
+        run_printed(cli, stopped.err, "--lost-rows drop")
         succeed(cli, "run --all")
 
         assert [tuple(row[:2]) for row in spark.table(f"{schema}.report").collect()] == [("A7", "high")]

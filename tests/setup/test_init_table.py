@@ -88,7 +88,7 @@ def test_current_rows_under_a_path_are_followed_and_replaced(spark, cli, tmp_pat
     assert "removed_rows" not in json.loads(created.out)["section"]["sources"][0]
     assert json.loads(created.out)["section"]["sources"][0]["table"] == "./rows"
     assert cli(command).out == created.out
-    assert cli(f"{command} --replace").out == created.out
+    assert json.loads(cli(f"{command} --replace").out)["section"] == json.loads(created.out)["section"]
     assert cli("run --all").code == 0
     spark.sql(f"DELETE FROM {table} WHERE rev = '9'")
     assert "--accept removed_keys:" in cli("run --all").err

@@ -66,7 +66,7 @@ def test_repeated_call_keeps_the_topic_and_its_choices(lake):
 @pytest.mark.long
 def test_wrong_first_attempt_is_replaced(lake):
     lake.run(lake.init("orders", "in", key_columns="order_id", order_by="none", delete_when="op = 'D'"))
-    with pytest.warns(LakelogWarning, match="replace=True|Using|Keeping the source's delete_when"):
+    with pytest.warns(LakelogWarning, match="replace=True|Using"):
         config = lake.init("orders", "in", key_columns="order_id", types="amount STRING", yes=True, replace=True)
     assert lake.init("orders", "in", types="amount STRING") == config
     lake.run(config)

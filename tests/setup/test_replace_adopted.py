@@ -17,7 +17,7 @@ def test_replacement_advises_adopting_again(spark, lake, tmp_path):
     lake.adopt("orders", table, key_columns="id")
 
     with pytest.warns(LakelogWarning) as caught:
-        lake.init("orders", str(folder), **choices, replace=True, dry_run=True)
+        lake.init("orders", str(folder), **choices, replace=True, lost_rows="keep")
     assert any("repeat adopt with replace=True" in str(warning.message) for warning in caught)
 
     with pytest.warns(LakelogWarning) as caught:

@@ -49,6 +49,7 @@ def test_reverted_events_stay_out_unless_they_were_delivered_again(operator, spa
 
     said = operator.init(feed.location, ORDERED, replace=True)
     operator.follow(re.search("To load it again, run `(.*?)`", said)[1])
+    operator.init(feed.location, ORDERED, replace=True)
     assert run(operator) == {1: -1, 2: 21, 3: 30}
 
 
@@ -70,9 +71,9 @@ def test_reverted_messages_stay_out(operator, tmp_path):
         assert run(operator) == {1: 10, 2: 21}
 
         # In a recreated Kafka topic, the reverted offsets have other messages.
-        operator.init(feed.location, ORDERED, replace=True)
         topics.delete(broker, "orders")
         topics.create(broker, "orders")
         values = [json.dumps(Change(key, 7, 4, "U")._asdict()).encode() for key in range(1, 6)]
         topics.produce(broker, "orders", [topics.Message(0, None, value, ms=1_700_000_060_000) for value in values])
+        operator.follow("lakelog backfill orders --lost-rows drop --confirm")
         assert run(operator) == dict.fromkeys(range(1, 6), 7)

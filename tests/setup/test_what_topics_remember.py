@@ -10,7 +10,7 @@ import shutil
 import pytest
 from deltalake import DeltaTable
 
-from lakelog import Lake, LakelogWarning
+from lakelog import Lake
 from lakelog.errors import LakelogError, Refused
 from lakelog.model.topic_properties import TOPIC_PREFIX, find_declaration
 from tests.adoption.test_removed_rows import Pipeline
@@ -149,13 +149,10 @@ def test_a_reverted_file_outlasts_a_lost_log(lake, tmp_path):
     assert story.run() == {1: 10, 2: 20}
 
 
-def test_a_reverted_file_outlasts_a_copy_during_a_reload(lake, tmp_path):
+def test_a_reverted_file_outlasts_a_backfill_and_a_copy(lake, tmp_path):
     story = Story(lake, FolderSource(tmp_path / "in"), tmp_path)
     story.revert_bad_load()
     story.init(replace=True)
-    with pytest.raises(Refused, match="has not loaded its sources"):
-        story.rename()
-    assert lake.topics() == ["orders"]
     lake.copy_topic("orders", "twin", settings={"publish.table": True})
     story.name = "twin"
     story.published = f"{lake.root}/twin/published"
@@ -175,22 +172,22 @@ def test_a_reverted_file_stays_out_of_a_restored_archive_and_a_moved_folder(lake
     assert story.run() == {1: 10, 2: 20}
 
 
-def test_a_replacement_warns_of_the_reverted_version_of_a_moved_table(lake, spark, tmp_path):
+def test_a_backfill_stops_at_the_reverted_version_of_a_moved_table(lake, spark, tmp_path):
     story = Story(lake, DeltaSource(spark, tmp_path / "bronze"), tmp_path)
     story.revert_bad_load()
     story.source.location = str((tmp_path / "bronze").rename(tmp_path / "moved"))
-    with pytest.warns(LakelogWarning, match="is loaded again if another source has it: .*bronze@v1"):
+    with pytest.raises(Refused, match="cannot be kept out.*bronze@v1"):
         story.init(replace=True)
 
 
-def test_a_copy_does_not_claim_to_know_the_rows_of_a_missing_file(lake, tmp_path):
+def test_a_copy_keeps_the_rows_of_a_missing_file(lake, tmp_path):
     story = Story(lake, FolderSource(tmp_path / "in"), tmp_path)
     story.source.deliver([(3, 30, 1)])
     story.run()
     story.rename()
     (tmp_path / "in/day1.csv").unlink()
-    with pytest.warns(LakelogWarning, match="No source can deliver up to 3 rows again"):
-        story.init(replace=True)
+    story.init(replace=True)
+    assert story.run() == {1: 10, 2: 20, 3: 30}
 
 
 @pytest.mark.integration

@@ -62,7 +62,6 @@ def test_a_folder_whose_own_flag_marks_the_deletes(lake, tmp_path):
         (folder / f"{number}.csv").unlink()
     config = lake.init("people", folder, replace=True, **options)
     topic = lake.topic("people")
-    topic.requeue(rule="REPLACED")
     lake.run(config)
     assert read() == first
 

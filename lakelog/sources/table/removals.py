@@ -97,8 +97,8 @@ def describe_outdated_keys(source: TableSettings, version: int, keys: Affected) 
         f"Version {version} of {source} removed the current row of {format_count(keys.count, 'key')}, but not all rows,"
         " so the topic would keep the removed values.",
         kind=REMOVED_WINNER,
-        fix="To return to the remaining rows, revert the versions that added the removed ones, or repeat init with"
-        f" {spell_option('replace')}.",
+        fix="To return to the remaining rows, revert the versions that added the removed ones, or backfill the topic"
+        f" with {spell_option('lost_rows', 'drop')}.",
         examples=keys.examples,
     )
 
@@ -124,7 +124,7 @@ def describe_missed_removals(source: TableSettings, version: int, cause: Lakelog
             f"Version {version} could not be compared with the table: {cause.problem}",
         ),
         kind=REMOVED_KEYS,
-        fix=f"If they are deletes, repeat init with {spell_option('replace')}, or use a new topic.",
+        fix=f"If they are deletes, backfill the topic with {spell_option('lost_rows', 'drop')}.",
     )
 
 

@@ -3,8 +3,6 @@
 A story checks several promises, because each run takes seconds. `EXEMPT` says which promises cannot apply to a source.
 """
 
-import re
-
 from tests.properties.incidents.model import Change, compute_rows
 from tests.properties.incidents.sources import ORDERED
 
@@ -20,7 +18,7 @@ PROMISES = (
     "Pause",
     "Revert",
     "Restore",
-    "Replacement",
+    "Backfill",
     "Erasure",
 )
 # The manual's table has the same cells and reasons.
@@ -31,7 +29,7 @@ EXEMPT = {
     ("Backlog", ROWS): "each update or delete is compared with its own version",
     ("Retention", DATABASE): "a removed row is a delete",
     ("Revert", DATABASE): "the next comparison copies the database again",
-    ("Replacement", DATABASE): "a run follows a change of type by itself",
+    ("Backfill", DATABASE): "a run follows a change of type by itself",
 }
 
 
@@ -107,20 +105,18 @@ class Contract:
         self._expect("Revert", deliveries=3)
         self._run("Retention")
 
-        said = self._init(replace=True, types="qty DOUBLE")
-        self._expect("Replacement")
+        # VACUUM has removed the files that tell a table's reverted rows from the others.
+        may_return = self.source in (EVENTS, ROWS)
+        said = self._init(replace=True, types="qty DOUBLE", confirm=may_return or None)
+        assert ("What you reverted cannot be kept out" in said) == may_return
         if self.source == KAFKA:
             assert "What you reverted stays out" in said
-        elif self.source != FOLDER:
-            # VACUUM has removed the files that tell the reverted rows from the others.
-            assert "What you reverted is loaded again" in said
-        if self.has_events:
-            # The delete of key 3 must survive, because the source still has a late update of that key.
-            self._keep_rows(said, "2 rows and 2 deletes")
-        else:
-            assert "No source can deliver" not in said
+        # The delete of key 3 must be kept too, because the source still has a late update of that key.
+        assert ("that no source can deliver again" in said) == self.has_events
+        if not self.has_events:
             self.reverted.clear()
-        self._run("The run after a replacement")
+        self._expect("Backfill")
+        self._run("The run after a backfill")
 
     def play_replacement(self):
         """Correct a type after a part of the first load has expired. This is the short form."""
@@ -128,8 +124,8 @@ class Contract:
         self._deliver((2, 20), (3, 20), (4, 20), (5, 20))
         self._set_up()
         self.feed.expire(self.deliveries[:1])
-        self._keep_rows(self._init(replace=True, types="id INT"), "2 rows and 1 delete")
-        self._run("The run after a replacement")
+        assert "that no source can deliver again" in self._init(replace=True, types="id INT")
+        self._run("The run after a backfill")
         assert self.operator.topic.types.key.simpleString() == "struct<id:int>"
 
     def _applies(self, promise):
@@ -152,10 +148,6 @@ class Contract:
         self._init(**options)
         self._run("Setup")
         return self.operator.topic.versions()[0].version
-
-    def _keep_rows(self, said, counts):
-        assert f"No source can deliver {counts} again" in said
-        self.operator.follow(re.search("To keep them in the table, run `(.*?)`", said)[1])
 
     def _run(self, step):
         self.operator.run()

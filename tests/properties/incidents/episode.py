@@ -10,16 +10,14 @@ from tests.properties.incidents.model import compute_inserted
 from tests.properties.incidents.operators import read_rows
 from tests.properties.incidents.options import INSERT_ONLY, QUALITY, Layout
 from tests.properties.incidents.sources import (
+    DUMPS,
     EMPTY,
     EXEMPT_DELIVERIES,
     FILES,
-    LAST_BATCH,
     MAINTENANCE,
     RESEND,
 )
 from tests.recovery.repair.damages import find_data_file
-
-REQUEUE_ADVICE = re.compile("To keep them in the table, run `(.*?)`")
 
 
 class Episode:
@@ -29,7 +27,7 @@ class Episode:
         model: The model before the current step.
         points: The names by which a restore accepts each state of the model's timeline.
         undo_command: What the last restore, revert or undo has printed.
-        shown: The loads that have been published. A replaced topic leaves the tables alone until it has run.
+        shown: The loads that have been published.
         is_replaced: The topic has been replaced, so it may have read several deliveries at once, or only their result.
     """
 
@@ -137,20 +135,19 @@ class Episode:
         self.is_replaced = True
         source = after.source
         uuid = self.operator.topic.uuid
+        if source.keeps != FILES and self.model.state.reverted and self.model.gone:
+            keywords["confirm"] = True
         said = self.operator.init(self.feed.location, source.kind, replace=True, **self.feed.options, **keywords)
         self.story += [f"  {warning}" for warning in re.findall("Warning: .*", said)]
         assert self.operator.topic.uuid != uuid
         if source.keeps == FILES:
             for number in self.model.state.reverted - self.model.gone:
                 assert self.feed.name(number) in said
+        if source.keeps == FILES and source.kind != DUMPS:
             for number in self.model.state.loaded & self.model.gone:
                 assert self.feed.name(number) in said
-        if source.keeps == LAST_BATCH:
-            assert ("Stop the job that writes it" in said) == ("What you reverted is loaded again" in said)
         if self.model.state.reverted - after.state.reverted:
-            assert "What you reverted is loaded again" in said
-        if advice := REQUEUE_ADVICE.search(said):
-            self._follow(advice[1])
+            assert "What you reverted cannot be kept out" in said
 
     def copy(self, _, after):
         self.operator.rename(f"orders_{after.copies}")
@@ -192,8 +189,7 @@ class Episode:
         actual = self.operator.read_published()
         assert actual == model.rows, f"The published table has {actual}, and the model {model.rows}."
         assert self.operator.is_paused() == model.is_paused
-        if not model.is_reloading:
-            self.shown = model.state.loads
+        self.shown = model.state.loads
         if INSERT_ONLY in model.options:
             self._compare_inserted(model)
         if model.erased and self.operator.folder:

@@ -5,6 +5,7 @@ from pathlib import Path
 
 from tests.printed import find_commands, split_command
 from tests.properties.incidents.episode import Episode
+from tests.properties.incidents.operations import list_leading_loads
 from tests.properties.incidents.operators import read_rows
 from tests.properties.incidents.periods import Period, compute_periods, order_periods
 from tests.properties.incidents.sources import DUMPS, EVENTS, FILES, ORDERED
@@ -37,12 +38,13 @@ class HistoryEpisode(Episode):
         """A replacement that loses periods must be refused at first. One that has all its input must not be."""
         model = self.model
         is_known = self.is_complete and self.keeps_deliveries and not model.source.is_adopted
-        if is_known and not model.is_reloading:
+        if is_known and not list_leading_loads(model):
             remaining = [load for load in self.shown if load.numbers - model.gone]
             if set(self._read_periods()) - set(compute_periods(model, remaining)):
                 self._expect_refusal()
         has_all_input = is_known and not model.gone and not model.copies
         super().replace(None, after, confirm=None if has_all_input else True)
+        self.is_complete = self._knows_reloaded_periods(after)
 
     def compact(self, _, after):
         """The cleaner leaves the log alone."""
@@ -83,16 +85,14 @@ class HistoryEpisode(Episode):
         return Period(self.layout.read_key(row), row["qty"], *bounds)
 
     def _knows_reloaded_periods(self, model):
-        """Return whether the model can date what a replacement has read and requeued."""
-        has_requeued = any(not load.numbers for load in model.state.loads)
-        is_dated = model.source.kind in (ORDERED, DUMPS) and not model.is_soft
-        return self.keeps_deliveries and (is_dated or not has_requeued)
+        """Return whether the model can date what a replacement has read and copied."""
+        has_copied = any(not load.numbers for load in model.state.loads)
+        is_whole = model.source.kind == DUMPS or bool(list_leading_loads(self.model))
+        is_dated = is_whole and model.source.kind in (ORDERED, DUMPS) and not model.is_soft
+        return self.keeps_deliveries and (is_dated or not has_copied)
 
     def _compare(self, model):
         super()._compare(model)
-        # A replaced topic leaves the table alone until it has loaded its source, and then writes all of it.
-        if self.model.is_reloading and not model.is_reloading:
-            self.is_complete = self._knows_reloaded_periods(model)
         actual = self._read_periods()
         for period, following in itertools.pairwise(actual):
             assert period.id != following.id or period.start <= period.end <= following.start, actual

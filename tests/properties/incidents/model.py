@@ -22,7 +22,7 @@ class Load(NamedTuple):
     """Changes that are in effect.
 
     Attributes:
-        numbers: The deliveries that they came from. Adopted and requeued rows have none.
+        numbers: The deliveries that they came from. Adopted rows and those that a backfill has copied have none.
         is_revertible: False if the topic cannot tell them from others, as after a copy.
     """
 
@@ -70,7 +70,6 @@ class Model:
         way_back: The state to which the undo of the last restore or revert leads.
         compacted: The deliveries that were in effect at the last compaction.
         copies: How often the topic was copied to a new name.
-        is_reloading: The topic was replaced, and readers keep its rows until the next run.
     """
 
     source: Source
@@ -86,7 +85,6 @@ class Model:
     compacted: frozenset[int] = frozenset()
     copies: int = 0
     is_paused: bool = False
-    is_reloading: bool = False
 
     @property
     def is_soft(self):
@@ -124,14 +122,14 @@ class Model:
 
     def publish(self, state):
         """Enter a state, and show it to readers."""
-        entered = replace(self, state=state, shown=self.list_changes(state), is_reloading=False)
+        entered = replace(self, state=state, shown=self.list_changes(state))
         if entered.rows == self.rows and self.timeline:
             return entered
         return replace(entered, timeline=(*self.timeline, state))
 
     def forget_past(self):
         """Lose the earlier versions of the latest table."""
-        return replace(self, timeline=() if self.is_reloading else (self.state,), way_back=None)
+        return replace(self, timeline=(self.state,), way_back=None)
 
     def seal_loads(self):
         """Lose the boundaries of the loads, and with them the past."""

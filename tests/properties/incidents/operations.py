@@ -19,7 +19,7 @@ from tests.properties.incidents.model import (
     find_last_values,
     find_winners,
 )
-from tests.properties.incidents.sources import CURRENT_ROWS, DUMPS, EVENTS, FILES, LAST_BATCH, ORDERED
+from tests.properties.incidents.sources import CURRENT_ROWS, DUMPS, EVENTS, FILES, LAST_BATCH, UNORDERED
 
 # The tables of which `repair` loses a data file.
 DAMAGES = ("silver", "published", "bronze")
@@ -38,16 +38,16 @@ def set_up(source, random, options=frozenset()):
     """Return a topic after its first run. Reverting the first read of a table would take out the whole table."""
     model = deliver(Model(source, options), random)
     loads = (Load(frozenset(), (MANUAL_ROW,)),) if source.is_adopted else ()
-    return _run(replace(model, state=State(loads), is_reloading=True))
+    return _run(replace(model, state=State(loads)), is_first=True)
 
 
-def _run(model):
+def _run(model, *, is_first=False):
     waiting = sorted(model.waiting)
     groups = [waiting] if model.source.reverts_runs and waiting else [[number] for number in waiting]
-    # Only a folder's first run keeps deliveries apart, and even there requeued rows can stand in for a reverted file.
-    is_revertible = not model.is_reloading or (model.source.keeps == FILES and not model.state.loads)
+    # Only a folder's first run keeps deliveries apart, and even there copied rows can stand in for a reverted file.
+    is_revertible = not is_first or (model.source.keeps == FILES and not model.state.loads)
     added = [Load(frozenset(group), model.list_delivered(group), is_revertible) for group in groups]
-    if model.is_reloading and model.source.keeps == EVENTS and not model.source.reverts_runs and len(waiting) > 1:
+    if is_first and model.source.keeps == EVENTS and not model.source.reverts_runs and len(waiting) > 1:
         # The first read of a table cannot tell which change was late, so a soft delete may get the values of one.
         added = [Load(frozenset(waiting), tuple(sorted(model.list_delivered(waiting), key=lambda change: change.rev)))]
     state = State((*model.state.loads, *added), model.state.read.union(waiting), model.state.reverted)
@@ -56,37 +56,30 @@ def _run(model):
 
 def run(model, random):
     """End any pause, and load what is waiting."""
-    if model.waiting or model.is_paused or model.is_reloading:
+    if model.waiting or model.is_paused:
         yield Outcome(None, _run(model))
 
 
 def load(model, random):
     """Deliver, end any pause, and run."""
-    if _may_deliver(model):
-        yield Outcome(None, _run(deliver(model, random)))
+    yield Outcome(None, _run(deliver(model, random)))
 
 
 def idle(model, random):
     """Let the source deliver what changes no row, and run. See `sources.IDLE_DELIVERIES`."""
-    if not (model.waiting or model.is_paused or model.is_reloading):
+    if not (model.waiting or model.is_paused):
         yield Outcome(None, model)
 
 
 def pause(model, random):
     """Pause, deliver and run. The delivery waits, and the pause lasts until an operation that runs."""
-    if _may_deliver(model):
-        yield Outcome(None, replace(deliver(model, random), is_paused=True))
-
-
-def _may_deliver(model):
-    """A replacement that cannot keep a reverted batch out tells the owner of a staging table to stop its writer."""
-    return not (model.is_reloading and model.source.keeps == LAST_BATCH and model.state.reverted)
+    yield Outcome(None, replace(deliver(model, random), is_paused=True))
 
 
 def archive(model, random):
     """Let the source lose input that was read: a file, its oldest events, or all earlier versions of its table."""
     read = sorted(model.state.read - model.gone)
-    if model.is_reloading or not read:
+    if not read:
         return
     if model.source.keeps == FILES:
         choices = [{number} for number in read if number in model.state.loaded]
@@ -138,7 +131,10 @@ def undo(model, random):
 
 
 def replace_topic(model, random):
-    """Repeat ``init`` with ``--replace``, and requeue the rows that no source has. Reverted input stays out."""
+    """Repeat ``init`` with ``--replace``, which copies the rows that no source has, and loads the others again.
+
+    Reverted input stays out, and a pause stays.
+    """
     source = model.source
     reverted = model.state.reverted
     gone = model.gone
@@ -151,18 +147,31 @@ def replace_topic(model, random):
 
     from_source = set(model.list_delivered(readable))
     winners = find_winners(source.kind, model.list_changes(model.state)).values()
-    # Without an ordering column, a delete has nothing to defend itself with against older changes.
-    lost = [change for change in winners if change not in from_source and (change.op != "D" or source.kind == ORDERED)]
-    lost = [] if source.kind == DUMPS else lost
+    lost = [] if source.kind == DUMPS else [change for change in winners if change not in from_source]
     if model.is_soft:
         flagged = _list_lost_flagged(model, from_source)
         lost = [*flagged, *(change for change in lost if change not in flagged)]
+    if leading := list_leading_loads(model):
+        lost = [change for item in leading for change in item.changes]
     loads = (Load(frozenset(), tuple(lost)),) if lost else ()
     if not loads and not readable - reverted:
         return
     state = State(loads, (model.numbers - readable) | reverted, reverted)
-    replaced = replace(model, state=state, gone=gone - readable, compacted=frozenset(), is_reloading=True)
-    yield Outcome(None, replaced.forget_past())
+    replaced = _run(replace(model, state=state, gone=gone - readable, compacted=frozenset()), is_first=True)
+    if loads and not leading and source.kind == UNORDERED:
+        # A copied row beats the input that had been loaded before, and loses to the input that was waiting.
+        again = [item for item in replaced.state.loads[1:] if item.numbers <= model.state.read]
+        ordered = (*again, *loads, *(item for item in replaced.state.loads[1:] if item not in again))
+        replaced = replaced.publish(replaced.state._replace(loads=ordered))
+    yield Outcome(None, replace(replaced, is_paused=model.is_paused).forget_past())
+
+
+def list_leading_loads(model):
+    """List the loads of a folder's lost files if they precede all others. A backfill copies all their records."""
+    loads = model.state.loads
+    lost = tuple(item for item in loads if item.numbers <= model.gone)
+    is_leading = lost == loads[: len(lost)] and not model.copies
+    return lost if is_leading and model.source.keeps == FILES and model.source.kind != DUMPS else ()
 
 
 def _list_lost_flagged(model, from_source):
@@ -187,10 +196,9 @@ def _list_lost_flagged(model, from_source):
 def copy(model, random):
     """Rename the topic: copy it with its published table, point the project at the copy, and delete the original.
 
-    A pause stays with the original. A replaced topic cannot hand its table over before it has loaded its sources.
+    A pause stays with the original.
     """
-    if not model.is_reloading:
-        yield Outcome(None, replace(model.seal_loads(), copies=model.copies + 1, is_paused=False))
+    yield Outcome(None, replace(model.seal_loads(), copies=model.copies + 1, is_paused=False))
 
 
 def compact(model, random):
@@ -222,11 +230,10 @@ def erase(model, random):
 
 def repair(model, random):
     """Lose a data file of one table, and repair the topic from the other two."""
-    if not model.is_reloading:
-        silver, published, bronze = DAMAGES
-        yield Outcome(silver, model.forget_past())
-        yield Outcome(published, model)
-        yield Outcome(bronze, model.seal_loads())
+    silver, published, bronze = DAMAGES
+    yield Outcome(silver, model.forget_past())
+    yield Outcome(published, model)
+    yield Outcome(bronze, model.seal_loads())
 
 
 OPERATIONS = {

@@ -213,7 +213,7 @@ def test_when_a_restore_warns(source, is_versioned, keys_repeat, warns):
     [
         (False, 0, False, [".revert('v2')`."]),
         (True, 0, False, [".revert('v2')`."]),
-        (False, 2, False, ["repeat init with replace=True."]),
+        (False, 2, False, ["backfill the topic with lost_rows='drop'."]),
         (False, 2, True, ["events that correct their rows.", ".revert('v2')`."]),
     ],
 )
@@ -388,7 +388,7 @@ def test_a_renamed_source_stops_if_it_cannot_tell_which_keys_to_delete():
     assert expired.plan.hazards[0].endswith(VACUUMED)
 
 
-# Reverted versions after init --replace
+# Reverted versions in a backfill
 
 
 @pytest.mark.parametrize("commit", COMMITS)

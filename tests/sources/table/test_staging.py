@@ -48,8 +48,7 @@ def test_another_table_of_events_is_read_as_it_is(names):
 
 
 def test_a_table_that_the_user_may_correct_is_read_as_it_is():
-    start, (warning,) = plan("fill overwrite", repeats_reverted=True)
-    assert start is None and "Stop the job that writes it" in warning
+    assert plan("fill overwrite", repeats_reverted=True) == Handover(None, [])
 
 
 @pytest.mark.parametrize(
@@ -76,8 +75,7 @@ def test_the_first_read_goes_back_only_if_the_same_table_was_cleared(later, expe
 
 @pytest.mark.long
 @pytest.mark.filterwarnings("ignore::lakelog.LakelogWarning")
-@pytest.mark.parametrize("is_reverted", [False, True])
-def test_batches_between_a_replacement_and_its_run(lake, tmp_path, is_reverted):
+def test_batches_before_and_after_a_backfill(lake, tmp_path):
     table = ForeignTable(tmp_path / "staging")
     source = TableSource(str(table.path), removed_rows="ignore")
     options = {"key_columns": "id", "order_by": "none", "removed_rows": "ignore"}
@@ -86,11 +84,9 @@ def test_batches_between_a_replacement_and_its_run(lake, tmp_path, is_reverted):
     load(lake.topic("t"), source)
     table.write({1: 11, 2: 20}, mode="overwrite")
     load(lake.topic("t"), source)
-    if is_reverted:
-        lake.topic("t").revert("staging@v1")
 
     lake.init("t", table.path, replace=True, **options)
     table.write({3: 30}, mode="overwrite")
     table.delete(None)
     table.write({4: 40})
-    assert load(lake.topic("t"), source) == ({} if is_reverted else {1: 11, 2: 20}) | {3: 30, 4: 40}
+    assert load(lake.topic("t"), source) == {1: 11, 2: 20, 3: 30, 4: 40}

@@ -19,7 +19,7 @@ from lakelog.log.stored_rows import LedgerRow
 from lakelog.metadata import skipped_input
 from lakelog.metadata.progress import read_progress
 from lakelog.model.hazards import accept_hint
-from lakelog.model.hints import name_invocation, spell_command, spell_option
+from lakelog.model.hints import backfill_hint, name_invocation, spell_command
 from lakelog.model.loads import SHORT_ID_LENGTH, Load, Reverted
 from lakelog.model.results import Appended
 from lakelog.model.retry import Attempts
@@ -148,7 +148,7 @@ def _stop_skipping(context: TopicContext, names: Sequence[str], result: Reverted
     if any(passed & by_source[source].keys() for source in by_source if source in started):
         warn(
             f"A run may have skipped {', '.join(names)} already. To load that input in its original order,"
-            f" repeat init with {spell_option('replace')}.",
+            f" run {backfill_hint(context.name)}.",
             subject=context.name,
         )
         return result

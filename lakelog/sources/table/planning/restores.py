@@ -104,7 +104,7 @@ def describe_remaining_loads(
     elif restore.undoes(first_read):
         return [
             f"{problem} They came with the first read of the whole table, so they cannot be reverted alone. To load the"
-            f" table again, repeat init with {spell_option('replace')}."
+            f" table again, backfill the topic with {spell_option('lost_rows', 'drop')}."
         ]
     if not undone:
         return warnings
