@@ -22,6 +22,7 @@ if TYPE_CHECKING:
     from pyspark.sql import Column, DataFrame, SparkSession
 
 NEW_FILE = "LAKELOG_NEW_FILE"
+FILE_HASH = "_lakelog_file"
 
 
 def rewrite_rows(
@@ -48,7 +49,8 @@ def rewrite_rows(
         rows = tables.read_analyzed(spark, table).filter(where)
         # The column keeps Spark from applying the condition to empty files, which were not listed.
         abort = raise_marker(NEW_FILE, F.col(quote_identifier(rows.columns[-1])).isNull()).cast("boolean")
-        guarded = rows.filter(F.when(_hash_file_name(rows).isin(known), True).otherwise(abort))
+        named = rows.select("*", _hash_file_name(rows).alias(FILE_HASH))
+        guarded = named.filter(F.when(F.col(FILE_HASH).isin(known), True).otherwise(abort)).drop(FILE_HASH)
         try:
             return tables.replace(
                 arrange(guarded),
@@ -67,4 +69,8 @@ def rewrite_rows(
 
 
 def _hash_file_name(rows: DataFrame) -> Column:
-    return F.xxhash64(rows.metadataColumn("_metadata")["file_name"])
+    # Spark makes way for a column of the same name. Over Spark Connect, a write cannot resolve `metadataColumn`.
+    name = "_metadata"
+    while name in map(str.lower, rows.columns):
+        name = f"_{name}"
+    return F.xxhash64(f"{name}.file_name")
