@@ -118,7 +118,8 @@ def serve(spark) -> Iterator[Server]:
     import delta.connect.exceptions  # noqa: F401 - so that conflicts arrive as Delta's own errors
 
     jvm = spark._jvm
-    settings = jvm.org.apache.spark.SparkEnv.get().conf()
+    # Py4J cannot inspect SparkEnv, which refers to classes that PySpark 4.3 does not ship.
+    settings = spark._jsc.sc().conf()
     settings.set("spark.connect.grpc.binding.address", "127.0.0.1")
     settings.set("spark.connect.grpc.binding.port", "0")
     service = getattr(getattr(jvm.org.apache.spark.sql.connect.service, "SparkConnectService$"), "MODULE$")

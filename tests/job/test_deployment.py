@@ -60,6 +60,7 @@ def deliver(landing, name, text):
 
 
 @pytest.mark.long
+@pytest.mark.filterwarnings("ignore:.*has no column note")
 @pytest.mark.skipif(shutil.which("git") is None, reason="needs git")
 def test_one_file_from_development_to_production(spark, cli, tmp_path, monkeypatch):
     repository = Repository(tmp_path / "work")
