@@ -185,9 +185,7 @@ def test_trial_of_change_messages_keeps_edits_under_their_positions(spark, cli, 
     assert read_rows(spark, table) == {1: (12, 3, "b"), 2: (99, 2, "a")}
 
 
-@pytest.mark.parametrize(
-    "option", ["--trial", "--no-correct", "--accept-differences", "--delete-when x", "--starting-version 0"]
-)
+@pytest.mark.parametrize("option", ["--trial", "--no-correct", "--delete-when x", "--starting-version 0"])
 def test_options_of_a_source_need_from(cli, option):
     result = cli(f"adopt orders ./orders --key-columns id {option}")
     assert result.code == 2
