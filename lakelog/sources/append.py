@@ -43,7 +43,8 @@ def append_from(
         LakelogError: A source failed. Earlier batches stay in the log; ``details["sources"]`` lists finished sources.
     """
     from lakelog.api.operations.topics.reloading import finish_if_loaded
-    from lakelog.api.operations.waiting_input import record_loaded, record_waiting
+    from lakelog.api.operations.waiting_input import record_loaded
+    from lakelog.latest.erasure.waiting import count_erasures
     from lakelog.sources.adoption import take_over
 
     if not sources:
@@ -56,10 +57,8 @@ def append_from(
         stop_if_paused(topic.name, topic._context.properties)
     context = topic._context
     sources = prepare_sources(context, sources)
-    unreached = record_waiting(context, sources)
-    for identity in unreached:
-        message = "%s: an erasure could not ask %s what waited there, so its keys stay out of all that waits now."
-        log_warning(message, topic.name, identity)
+    erasures = count_erasures(context.log)
+    unreached = _reach_for_erasures(context, sources)
     results: list[Taken] = []
     with obey_holds(context, sources):
         for note in take_over(topic, sources):
@@ -75,8 +74,22 @@ def append_from(
         except LakelogError as error:
             error.details = {**error.details, "sources": [result.to_dict() for result in results]}
             raise
+    if count_erasures(context.log) != erasures:
+        # This load has finished an interrupted erasure, or another process has made one meanwhile.
+        _reach_for_erasures(context, sources)
     finish_if_loaded(topic._context, results)
     return results
+
+
+def _reach_for_erasures(context: TopicContext, sources: Sequence[Source]) -> dict[str, bool]:
+    """Apply `record_waiting`, and name the sources that it concerns."""
+    from lakelog.api.operations.waiting_input import record_waiting
+
+    unreached = record_waiting(context, sources)
+    for identity in unreached:
+        message = "%s: an erasure could not ask %s what waited there, so its keys stay out of all that waits now."
+        log_warning(message, context.name, identity)
+    return unreached
 
 
 def prepare_sources(context: TopicContext, sources: Sequence[Source]) -> Sequence[Source]:

@@ -17,7 +17,7 @@ INSERTS = {1: DAYS[1], 2: [(1, 11, 2, "U"), (2, 20, 2, "U"), (7, 70, 1, "I")]}
 
 
 def hash_qty(rows):
-    return rows.withColumn("qty", F.hash("qty").cast("bigint"))
+    return rows.withColumn("qty", F.crc32(F.col("qty").cast("string")))
 
 
 def forget_the_hash(rows):
@@ -66,7 +66,11 @@ def test_the_first_run_of_a_declared_source_stops_at_a_missing_hash(lake, tmp_pa
         lake.adopt("orders", table, key_columns="id", order_by="rev")
         before = read_rows(lake.spark, production)
         feed.send(2, INSERTS[2])
-        config = {"topics": {"orders": {"sources": [{"table": feed.location, "starting_version": 1}]}}}
+        config = {
+            "topics": {
+                "orders": {"sources": [{"table": feed.location, "starting_version": 1, "select": "id, qty, rev"}]}
+            }
+        }
         with pytest.raises(InvalidRequest, match=r"differs from the table in qty \(6\)") as stop:
             lake.run(config)
         assert read_rows(lake.spark, production) == before

@@ -77,7 +77,10 @@ def test_scheduled_runs_finish_an_interrupted_list(lake, clock, tmp_path, monkey
     with monkeypatch.context() as patch, pytest.raises(ZeroDivisionError):
         patch.setattr(erase, "_erase_from_log", lambda *arguments, **options: 1 / 0)
         lake.topic("people").erase(keys=lake.spark.range(2, 6))
-    deliver(tmp_path / "in", "d2.csv", "2,secret,1,I", "4,new,2,I")
+    # The erasure did not get to ask the source, so the next run counts this file as waiting.
+    deliver(tmp_path / "in", "d2.csv", "2,secret,2,U")
+    lake.run(config)
+    deliver(tmp_path / "in", "d3.csv", "2,secret,1,I", "4,new,2,I")
 
     for days in (1, 8, 31, 31, 31, 31, 31, 31):
         lake = let_days_pass(lake, clock, days)

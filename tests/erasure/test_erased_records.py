@@ -31,6 +31,13 @@ def run(lake, config):
     return report
 
 
+def erase_with_nothing_waiting(topic, key, folder):
+    """Erase a key, and load from an empty source, so that input which arrives later does not count as waiting."""
+    topic.erase(key)
+    (folder / "empty").mkdir()
+    append_from(topic, [DirectorySource(str(folder / "empty"))])
+
+
 def delete_notes(lake):
     """Leave the erasures as release 0.6.0 stored them, and upgrade the lake."""
     lake.spark.sql(f"DELETE FROM delta.`{lake.root}/_lakelog/erased` WHERE uuid LIKE '%:%'")
@@ -155,7 +162,7 @@ def test_a_whole_table_without_versions_warns_that_a_live_key_may_be_outdated(la
         return taken.batches[0].warnings
 
     topic.append([{"id": 2, "email": "secret"}])
-    topic.erase(2)
+    erase_with_nothing_waiting(topic, 2, tmp_path)
     topic.append([{"id": 2, "email": "back"}])
     assert load((1, "one"), (2, "secret"))[MAY_BE_NEW] == 1
     assert MAY_BE_NEW not in load((2, "current"))
@@ -268,7 +275,7 @@ def test_versions_decide_in_a_whole_table_that_adds_a_column(lake, tmp_path):
     topic = lake.create_topic("people", key="id INT", value=value, order_by="rev", settings={"unknown.columns": "add"})
     topic.append([{"id": 2, "email": "secret", "rev": 1}])
     topic.revert(topic.append([{"id": 2, "email": "secret", "rev": 2}]))
-    topic.erase(2)
+    erase_with_nothing_waiting(topic, 2, tmp_path)
     events = [(2, "secret", 1), (2, "secret", 2), (2, "secret", None), (2, "new", 3)]
     rows = lake.spark.createDataFrame(events, f"id INT, {value}").selectExpr("*", "1 AS extra")
     rows.write.format("delta").save(str(tmp_path / "events"))

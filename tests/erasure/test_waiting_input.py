@@ -115,7 +115,7 @@ def test_waiting_messages_precede_the_erasure(lake, broker, monkeypatch):
     load(topic, source)
     send(a="2", b="secret")
     assert topic.erase("b").unread_input == []
-    assert load(topic, source) == {"a": "2"}
+    assert load(topic, source) == {"a": "2", "c": "secret"}
 
     # Without a client in this process, all that the next load reads has waited. A database's stream is like that.
     monkeypatch.setattr(KafkaSource, "list_waiting", lambda self, log: None)

@@ -56,13 +56,17 @@ def _is_unreached(note: Note, source: str) -> bool:
     return ANY_SOURCE in note.content["sources"] or source in note.content["sources"]
 
 
+def count_erasures(log: TopicLog) -> int:
+    """Return the number of the topic's own finished erasures."""
+    return max(state.erasures for state in read_log_end(log).states().values())
+
+
 def find_unreached(log: TopicLog, properties: Mapping[str, str], sources: Collection[str]) -> dict[str, list[Note]]:
     """Return, for each of these sources that an erasure has not reached, the notes that say so.
 
     Cost: one metadata query, and none for a topic without erasures.
     """
-    has_erasures = any(state.erasures for state in read_log_end(log).states().values())
-    if not has_erasures and ANCESTORS not in properties:
+    if not count_erasures(log) and ANCESTORS not in properties:
         return {}
     unreached: dict[str, list[Note]] = {}
     for note in erased.read_notes(log, erased.UNREACHED, list_lineage(log, properties)):

@@ -134,11 +134,17 @@ def read_hold(log: TopicLog, end: LogEnd, properties: Mapping[str, str]) -> Hold
     unread += _select_unread_positions(removed, active, end)
     if not unread:
         return None
-    unread.sort(key=lambda entry: (entry.taken_ms, max((span.end for span in entry.spans.values()), default=0)))
+    unread.sort(key=_get_place)
     skipped = skipped_input.read_all(properties)
     entries = [entry for entry in unread if not skipped.get(entry.source, {}).keys() >= set(list_names(entry))]
     epoch = max(entry.withdrawal_epoch for entry in entries or unread)
     return Hold(unread, entries, bind(log, epoch), _has_loaded_since(epoch, active, end))
+
+
+def _get_place(entry: LedgerRow) -> tuple[int, int, int, str]:
+    """Order entries as they were loaded. Loads can share a time, and the files of a load share its offsets."""
+    last_offset = max((span.end for span in entry.spans.values()), default=0)
+    return entry.taken_ms, last_offset, sum(_list_ends(entry).values()), entry.name
 
 
 def _select_unread_positions(removed: list[LedgerRow], active: list[LedgerRow], end: LogEnd) -> list[LedgerRow]:
