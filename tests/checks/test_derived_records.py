@@ -125,7 +125,7 @@ def test_undoing_the_delete_of_a_sync_is_a_hazard(lake):
         assert "brings back 1 deleted key" in warning
     for writer in (topic, native):
         with pytest.raises(InvalidRequest, match="brings back 1 deleted key"):
-            writer.append(pyarrow.Table.from_pylist([rows[5]]))
+            writer.append(pyarrow.table({"id": [5], "tier": ["a"], "rev": [5]}))
     assert topic.sync(rows[:3]).deleted == 2
     assert native.append([build_row(5, "new", 6)]).warnings == {}
     assert read_live(topic, "tier") == [(0, "a"), (1, "a"), (2, "a"), (5, "new")]

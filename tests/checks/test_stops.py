@@ -203,6 +203,7 @@ def test_a_mass_delete_is_accepted_once(project, cli, spark):
     deliver("orders/2026-01-01.csv", "id,v,n", *(f"{key},a,1" for key in range(9)))
     deliver("orders/2026-01-02.csv", "id,v,n", "1,a,1", "2,a,1", "3,a,1")
     deliver("orders/2026-01-03.csv", "id,v,n", "1,a,1")
+    assert cli("apply").code == 0
     first = cli("run orders")
     assert first.code == 4 and "would delete 6 of 9 rows" in first.err, first
     run_printed(cli, first.err, "--accept")

@@ -136,7 +136,7 @@ def where(bed, measure):
 
 @case
 def tied_delete(bed, measure):
-    topic = load(bed)
+    topic = load(bed, {"input.hazards": "warn"})
     topic.sync(select_rows(bed, 0, bed.rows - CHANGES))
     with measure:
         (warning,) = topic.append(select_newest(bed)).warnings
@@ -185,9 +185,8 @@ def split_key(bed, measure):
     columns = ("binary(lpad(string(id), 8, '0')) AS key", "binary(to_json(struct(1 AS n))) AS value")
     appender(select_rows(bed, 0, bed.rows).selectExpr(*columns, "0 AS `partition`"), 0)
     bed.lake.topic("t").merge()
-    with measure:
+    with measure, pytest.raises(InvalidRequest, match=SPLIT_KEYS):
         appender(select_newest(bed).selectExpr(*columns, "1 AS `partition`"), 1)
-    assert SPLIT_KEYS[:40] in bed.caplog.text
 
 
 @case
@@ -254,7 +253,7 @@ def load_folder(bed, topic, name, *changes):
 
 @case
 def revived_key(bed, measure):
-    topic = load(bed)
+    topic = load(bed, {"input.hazards": "warn"})
     load_folder(bed, topic, "1", (bed.rows // 2, None))
     topic.merge()
     with bed.measure("other key than a deleted one"):
