@@ -142,6 +142,8 @@ def check_hazards(
             if not is_reported(log.config, hazard.kind):
                 continue
             if confirmed := _confirm_missing(log, request, locate_hazard(hazard, file), accepted, sources):
+                if request.changes is not None and missing:
+                    confirmed.fix += _advise_rename(missing, names)
                 hazards[confirmed] = count
             elif request.changes is not None and missing:
                 notices[hazard + _advise_rename(missing, names)] = count

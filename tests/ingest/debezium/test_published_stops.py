@@ -1,11 +1,13 @@
 """Change events that would give wrong rows stop before the write, under default settings."""
 
 import re
+import tomllib
+from pathlib import Path
 
 import pytest
 
 from lakelog import InvalidRequest
-from tests.ingest.debezium.streams import create_vans, postgresql, van, write_lines
+from tests.ingest.debezium.streams import create_vans, mysql, postgresql, van, write_lines
 
 pytestmark = pytest.mark.long
 
@@ -66,3 +68,16 @@ def test_the_advice_for_a_renamed_column_works_for_old_and_new_messages(lake, tm
     assert stream.run(select=select) == {1: "new"}
     stream.send(postgresql("c", van(2, "old"), 150))
     assert stream.run(select=select) == {1: "new", 2: "old"}
+
+
+def test_the_guide_combines_shards(lake, tmp_path):
+    guide = (Path(__file__).parents[3] / "docs/guides/cdc.md").read_text()
+    config = tomllib.loads(re.search(r"```toml\n(\[topics\.vans\].*?)```", guide, re.DOTALL)[1])
+    (tmp_path / "in").mkdir()
+    config["topics"]["vans"]["sources"][0]["directory"] = str(tmp_path / "in")
+    events = [mysql("c", van(1, shard), 100, db=shard) for shard in ("east", "west")]
+    write_lines(tmp_path / "in", *({"key": {"id": 1}, "value": event} for event in events))
+    lake.apply(config)
+    lake.run(config)
+    published = lake.spark.read.format("delta").load(f"{lake.root}/vans/published")
+    assert sorted(published.select("shard", "id", "name").collect()) == [("east", 1, "east"), ("west", 1, "west")]

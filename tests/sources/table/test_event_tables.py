@@ -105,13 +105,14 @@ def test_a_delete_wins_a_tie_only_within_its_version(lake, tmp_path):
 
 
 @pytest.mark.long
-def test_tied_rows_warn_and_load(lake, tmp_path):
+def test_only_tied_rows_that_differ_and_would_win_stop(lake, tmp_path):
     config = {**ORDERED, "input.hazards": "fail"}
     topic = lake.create_topic("t", key="id BIGINT", value="qty BIGINT, rev BIGINT", settings=config)
     source = TableSource(str(tmp_path / "raw"), removed_rows="ignore", mapping=RowMapping(delete_when="qty < 0"))
     rows = {"id": [1, 1, 2, 2, 3, 3, 4, 4], "qty": [1, 2, 1, 1, 1, -1, 1, 2], "rev": [1, 2, 1, 1, 1, 1, 1, 1]}
     write_deltalake(source.table, pyarrow.table(rows))
+    with pytest.raises(InvalidRequest, match=r"same rev for 1 key\..*For example: id=4\.") as stopped:
+        append_from(topic, [source])
+    topic.resume(accept=stopped.value.details["accept"])
     (taken,) = append_from(topic, [source])
-    (warning,) = taken.batches[0].warnings
-    assert re.search(r'same rev for the key \{"id": ?4\}\. ', warning)
     assert taken.records == 8
