@@ -1,7 +1,7 @@
-"""Carry the rows that no source can deliver again from a replaced topic into its successor's quarantine.
+"""Complete the handover of a replacement that release 0.10.0 or earlier left interrupted.
 
-The rows enter the old topic's quarantine, and the deletion of the old topic leaves that table in place. The successor
-then rewrites the table in one commit, in its own types and with only these rows. Every step can be repeated.
+Those releases put the rows that no source could deliver again into the old topic's quarantine, and left that table in
+place. The successor rewrites the table in one commit, in its own types and with only these rows.
 """
 
 from __future__ import annotations
@@ -12,7 +12,6 @@ from typing import TYPE_CHECKING
 from lakelog.errors import InvalidRequest
 from lakelog.ingest.staging.spark import assign_partition
 from lakelog.maintenance.transfer import reshape
-from lakelog.maintenance.transfer.copy import revive_remembered_deletes
 from lakelog.model import derived
 from lakelog.model.hints import spell_command
 from lakelog.model.mapping import RowMapping
@@ -25,7 +24,6 @@ from lakelog.model.warning import warn
 from lakelog.quality import quarantine
 from lakelog.quality.requeue import INVALID
 from lakelog.storage import frames, table_properties, tables
-from lakelog.storage.reader import select_if_exists
 
 if TYPE_CHECKING:
     from pyspark.sql import DataFrame
@@ -35,28 +33,6 @@ REPLACED = "REPLACED"
 # The quarantine's ``source`` of the rows before and after the handover.
 OUTGOING = "pending replacement"
 INHERITED = "replacement"
-
-
-def spell_requeue(topic: str) -> str:
-    """Return the call or command that appends the rows to the successor."""
-    return spell_command("quarantine requeue", topic, rule=REPLACED)
-
-
-def count_inherited(log: TopicLog) -> int:
-    """Count the rows and deletes from an earlier replacement that were neither requeued nor dropped."""
-    query = "SELECT count(*) AS records FROM t WHERE source = :source AND outcome IS NULL"
-    rows = select_if_exists(log.spark, log.quarantine, query, source=INHERITED)
-    return sum(row["records"] for row in rows)
-
-
-def set_aside(log: TopicLog, rows: DataFrame | None, *, now: int) -> None:
-    """Put rows of the latest table into the quarantine, in place of the rows from an interrupted attempt."""
-    if quarantine.exists(log):
-        outdated = quarantine.read_rows(log).filter(F.col("source") == OUTGOING)
-        quarantine.update_rows(log, outdated, "WHEN MATCHED THEN DELETE")
-    if rows is not None:
-        records = revive_remembered_deletes(log, rows).withColumn("batch", F.lit(None).cast("string"))
-        quarantine.add_removed(log, records, [], reason=REPLACED, source=OUTGOING, now=now)
 
 
 def take_over(log: TopicLog) -> None:

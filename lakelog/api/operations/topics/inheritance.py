@@ -26,7 +26,7 @@ class Inheritance:
 
     Attributes:
         properties: Properties of the log, such as its pause and its claim to the published table.
-        is_copy: The topic is a copy, and may have taken over tables that have another topic's name.
+        is_copy: Stored by release 0.10.0 and earlier, and no longer read.
     """
 
     uuid: str = ""
