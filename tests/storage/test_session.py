@@ -40,7 +40,7 @@ def test_jvm_lookups_are_cached(spark: SparkSession, monkeypatch: pytest.MonkeyP
 
 @pytest.mark.classic("a Spark Connect client has no JVM")
 def test_local_session_has_small_pages(spark):
-    assert spark._jvm.org.apache.spark.SparkEnv.get().memoryManager().pageSizeBytes() == 4 << 20
+    assert spark._jsc.sc().conf().getSizeAsBytes("spark.buffer.pageSize") == 4 << 20
 
 
 @pytest.mark.parametrize(

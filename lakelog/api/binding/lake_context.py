@@ -16,9 +16,11 @@ from lakelog.model.names import TableRef, check_topic_name
 from lakelog.model.time_zones import SESSION_TIME_ZONE
 from lakelog.storage import own_session, table_properties
 from lakelog.storage.filesystem import list_directory
+from lakelog.storage.location import is_connect_session
 from lakelog.storage.session_state import get_user_session
 from lakelog.storage.workarounds.connect_client import ignore_repeated_close
 from lakelog.storage.workarounds.frame_transfer import keep_sql_arguments
+from lakelog.storage.workarounds.plain_strings import send_plain_strings
 
 if TYPE_CHECKING:
     from pyspark.sql import SparkSession
@@ -43,6 +45,8 @@ class LakeContext:
         self.table = LakeTable(self.user_session, self.root)
         if self.user_session is not None:
             ignore_repeated_close(self.user_session)
+            if is_connect_session(self.user_session):
+                send_plain_strings()
             keep_sql_arguments(self.user_session)
 
     @property
