@@ -9,9 +9,8 @@ from typing import TYPE_CHECKING
 
 from lakelog.checks import dump_deletes
 from lakelog.errors import NOTHING_WRITTEN, InvalidRecords
-from lakelog.ingest.inputs.flagged import IGNORED_VALUES
 from lakelog.ingest.inputs.tabular import get_column
-from lakelog.ingest.request import Request, list_warning_columns
+from lakelog.ingest.request import IGNORED_VALUES, Request, list_warning_columns
 from lakelog.ingest.staging import spark as staging
 from lakelog.ingest.staging.row_hazards import build_suspects
 from lakelog.latest.change_times import build_starts_too_late_sql, records_dump_times
@@ -33,7 +32,7 @@ OUTCOMES = ("inserted", "updated", "deleted", "unchanged", "late", "erased")
 # The outcome of an unchanged row that is appended because it has a later version, or because the dump gives its period
 # in the history an earlier start. It counts as unchanged.
 CONFIRMED = "confirmed"
-# The outcome of a flagged row that changes nothing, and is only counted for the warning `IGNORED_VALUES`.
+# The outcome of a flagged row that changes nothing, and is only counted for the hazard in `IGNORED_VALUES`.
 IGNORED = "ignored"
 # The outcome of a flagged row that a whole dump no longer has. Its tombstone changes no row and is not counted. Without
 # it, a revert of the load that flagged the row would take the dump to agree with that load, and keep its values.
@@ -92,7 +91,7 @@ def compare_dump(
     rows = frames.checkpoint_lazily(rows)
     flags = [F.count_if(name).alias(name) for name in ("was_live", "is_doubtful", "tied")]
     ignored = get_column(rows, IGNORED_VALUES, "string")
-    flags += [F.count(ignored).alias("ignored"), F.max(ignored).alias("warning")]
+    flags.append(F.count(ignored).alias("ignored"))
     groups = rows.groupBy("outcome").agg(F.count("*").alias("keys"), *flags).collect()
     rows = rows.filter(F.col("outcome") != IGNORED).drop(IGNORED_VALUES)
     dump.require_unchanged()
@@ -101,10 +100,9 @@ def compare_dump(
     hazards = tuple(hazard for hazard in dump.hazards if hazard.kind != REORDERED_FILES)
     dump = replace(dump, hazards=())
     warnings = dict(dump.warnings)
-    if counts["invalid"] or any(group["is_doubtful"] for group in groups):
+    if counts["invalid"] or any(group["is_doubtful"] or group["ignored"] for group in groups):
         # A second pass locates invalid records and hazards, and finds the columns that an entire file lacks.
         warnings |= staging.stage_request(log, dump, now).warnings
-    warnings |= {group["warning"]: sum(other["ignored"] for other in groups) for group in groups if group["ignored"]}
     if counts["invalid"]:
         key_text = "to_json(key)" if log.types.key.typeName() == "struct" else "string(key)"
         (key,) = rows.filter("outcome = 'invalid'").selectExpr(f"min({key_text})").collect()[0]

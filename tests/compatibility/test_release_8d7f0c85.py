@@ -194,7 +194,11 @@ def test_a_backup_a_repair_and_an_import_are_upgraded(lake, folder, caplog):
     members = lake.topic("members")
     members.export(folder / "export", members.status().silver_version)
     version = DeltaTable(log).version()
-    lake.upgrade()
+    # A damaged topic does not hold back the others.
+    shutil.rmtree(folder / "lake" / "accounts" / "silver")
+    (warning,) = lake.upgrade().warnings
+    assert warning.startswith("accounts cannot be upgraded until")
+    lake.repair("accounts", confirm=True)
 
     caplog.clear()
     imported = lake.import_topic(folder / "export", name="imported")

@@ -93,9 +93,10 @@ def test_adopted_table_is_still_published_to(lake, folder):
 def test_erased_key_stays_out_after_a_restore(lake, folder):
     """The restored state has the key, and so does a version of the source that the next run reads again."""
     orders = lake.topic("orders")
-    orders.restore("published:1", publish=True)
+    restored = orders.restore("published:1", publish=True)
     assert read_orders(folder) == [(1, "new"), (2, "new"), (4, "new")]
 
+    orders.resume(accept=restored.accept)
     counts = run_topic(lake, folder, "orders")
     assert read_orders(folder) == ORDERS
     assert (counts["appended"], counts["erased"]) == (3, 1)

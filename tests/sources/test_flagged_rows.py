@@ -161,7 +161,7 @@ def test_the_flag_is_the_ordering_column(lake, tmp_path, deliver):
 
 
 @pytest.mark.classic("The CLI starts its own session")
-def test_an_existing_topic_warns_and_keeps_its_rule_until_it_opts_in(spark, cli, tmp_path, monkeypatch, deliver):
+def test_a_topic_keeps_the_stored_values_until_it_follows_its_source(spark, cli, tmp_path, monkeypatch, deliver):
     def read():
         return read_rows(Lake(spark, str(tmp_path / "lake")), "id", "name", "deleted_at")
 
@@ -200,6 +200,16 @@ def test_a_topic_without_a_choice_stops_at_flagged_records_with_values(lake):
     assert (stopped.value.details["examples"], topic.ends()) == (["id=1", "id=2"], {0: 0})
     topic.configure({VALUES: "stored"})
     assert topic.append(rows, delete_when="gone").warnings == {}
+
+
+def test_a_dump_with_flagged_rows_stops_in_a_topic_without_a_choice(lake, write_file):
+    topic = lake.create_topic("t", key="id INT", value="name STRING", settings={SETTING: "gone", VALUES: "fail"})
+    dump = write_file("dump.csv", "id,name,gone", "1,a,false", "2,b,true")
+    with pytest.raises(InvalidRequest, match=VALUES) as stopped:
+        topic.sync(dump, delete_when="gone = 'true'")
+    assert (stopped.value.details["examples"], topic.ends()) == (["id=2"], {0: 0})
+    topic.resume(accept=stopped.value.details["accept"])
+    assert topic.sync(dump, delete_when="gone = 'true'").inserted == 1
 
 
 def test_a_delta_table_with_a_transform(spark, lake, tmp_path):
