@@ -62,7 +62,7 @@ def test_a_copied_or_moved_project_publishes_only_its_own_table(spark, clock, cl
     copied = Lake(spark, str(copy / "lake"), clock=clock).topic("customers")
     put(copied, k1="copy")
     stopped = cli(f"--config {copy}/lakelog.toml run --all")
-    assert stopped.code == 4
+    assert stopped.code == 2
     with pytest.raises(Refused, match=f"was published from {original}/lake"):
         copied.publish(overwrite=True)
     assert find_owned(copied.log) is None

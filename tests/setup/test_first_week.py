@@ -134,12 +134,11 @@ def test_a_first_flag_an_archived_file_and_an_edited_setting(spark, cli):
     Path("in/done").mkdir()
     Path("in/1.csv").rename("in/done/1.csv")
     config = Path("lakelog.toml")
-    config.write_text(config.read_text().replace('"fail"', '"warn"'))
-    output = succeed(cli, "run --all")
-    assert "skipped done/1.csv (a copy of 1.csv)" in output
-    assert "t runs with input.hazards=fail, unlike" in output
+    config.write_text(config.read_text().replace("settings = {", 'settings = {"input.hazards" = "warn", '))
+    stopped = cli("run --all")
+    assert (stopped.code, 'input.hazards is "fail" in the lake' in stopped.err) == (2, True), stopped
     succeed(cli, "apply")
-    assert "unlike" not in succeed(cli, "run --all")
+    assert "skipped done/1.csv (a copy of 1.csv)" in succeed(cli, "run --all")
     assert read_published(spark).collect() == [(1, "paid")]
 
 
