@@ -36,6 +36,7 @@ from lakelog.publishing import ownership, target
 from lakelog.publishing.adoption import count_rows, list_notes
 from lakelog.setup.setup_plan import Course, Section, Store
 from lakelog.setup.topic_setup import Dialog, SetupRequest
+from lakelog.sources import loaded_with
 from lakelog.sources.adoption import take_over
 from lakelog.sources.adoption.code_changes import describe_code
 from lakelog.sources.adoption.steps import NOTHING_LOADED
@@ -129,7 +130,9 @@ class Adoption(Course):
         # Only a trial compares what its sources compute.
         tried = settings.sources[name] if self._options.trial else ()
         topic = self._lake.topic(name)
-        table_properties.change(self._lake.spark, topic.bronze, {**self.properties, **describe_code(tried)})
+        # The table's rows stand for what the sources would have given with these options.
+        record = loaded_with.start_record(settings.sources[name])
+        table_properties.change(self._lake.spark, topic.bronze, {**self.properties, **describe_code(tried), **record})
         draft.left_out.complete(topic, tried)
         return result
 

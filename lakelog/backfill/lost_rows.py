@@ -97,7 +97,9 @@ def mark_gaps(log: TopicLog, records: DataFrame, gaps: Sequence[Gap], name: str)
     """Add a column that is true for the records in ``gaps``."""
     ddl = "gap_partition INT, gap_first BIGINT, gap_end BIGINT"
     spans = frames.create_local_frame(log.spark, ddl, list(map(tuple, join_adjacent(gaps))))
-    is_in_gap = F.expr("`partition` = gap_partition AND `offset` >= gap_first AND `offset` < gap_end")
+    # An equality would let Spark prune the log's partitions dynamically, which fails inside a lazy checkpoint.
+    is_in_partition = "`partition` >= gap_partition AND `partition` <= gap_partition"
+    is_in_gap = F.expr(f"{is_in_partition} AND `offset` >= gap_first AND `offset` < gap_end")
     joined = records.join(F.broadcast(spans), is_in_gap, "left")
     return joined.select(*records.columns, F.col("gap_first").isNotNull().alias(name))
 

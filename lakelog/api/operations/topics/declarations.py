@@ -109,6 +109,7 @@ def _plan(lake: BaseLake, declarations: Mapping[str, TopicDeclaration]) -> list[
     defaults = table.defaults()
     plans = []
     for name, declared in declarations.items():
+        table.require_no_switch(name)
         exists = find_interrupted(lake._context, name) is None and name in listed
         try:
             plans.append((_plan_update if exists else _plan_creation)(lake, name, declared, defaults))
