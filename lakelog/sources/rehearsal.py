@@ -56,7 +56,9 @@ def check_code(spark: SparkSession, source: Source) -> None:
         try:
             spark.range(0).selectExpr(expression).schema  # noqa: B018
         except AnalysisException as error:
-            if isinstance(error, ParseException) or has_condition(error, "UNRESOLVED_ROUTINE"):
+            # A transform may register a function when it is called.
+            is_unknown_function = source.transform is None and has_condition(error, "UNRESOLVED_ROUTINE")
+            if isinstance(error, ParseException) or is_unknown_function:
                 reason = summarize_error(error).partition(" SQLSTATE")[0]
                 raise InvalidRequest(f"{expression} is invalid: {reason}", fix="Correct the expression.") from error
 

@@ -16,6 +16,7 @@ from lakelog.model.records import Types, parse_declared_type
 from lakelog.model.type_text import list_leaves, parse_leaves
 from lakelog.project.differences import TUNING, has_declared_types, require_applied
 from lakelog.project.settings import load
+from tests.job.idle_lakes import PRICES, unpack
 from tests.sources.databases.workloads import change
 
 
@@ -99,6 +100,14 @@ def test_setting_that_decides_a_row_stops_unless_paused(tmp_path, declared, stor
     with pytest.raises(InvalidConfig, match=message):
         compare(tmp_path, declared, stored)
     assert compare(tmp_path, declared, stored, pause=object()) == []
+
+
+def test_run_stops_on_a_setting_without_spark(cli, tmp_path, monkeypatch):
+    monkeypatch.chdir(unpack(tmp_path, f"{PRICES}settings.delete.retention.ms = 1\n"))
+    result = cli("run prices --quiet")
+    assert (result.code, result.out) == (2, "")
+    assert result.err.startswith(f"Error (INVALID_CONFIG): prices differs from {tmp_path}/lakelog.toml: delete.ret")
+    assert result.err.endswith("Run `lakelog apply`. If the lake is right, declare what it has instead.\n")
 
 
 def test_tuning_only_warns(tmp_path):
