@@ -45,12 +45,12 @@ HISTORY: Mapping[str, Value] = {history_settings.KEEP: True, history_settings.TI
 BY_COMMAND: Mapping[str, Mapping[str, Value]] = {
     "init": INIT,
     "adopt": {**INIT, **ADOPT, **ADOPT_WITH_SOURCE, PUBLISH: "TABLE"},
-    "topic create --like": INFERRED_TYPES,
+    "topic create": INFERRED_TYPES,
     "replicate": {**REPLICATE, **PRIVATE_LATEST, **REPLICATE_OVER_JDBC},
 }
 EXCEPTIONS = {
     AUTO_VECTORS: "Not set if the topic has no published table, except by `init` in a catalog.",
-    UNKNOWN_COLUMNS: "Not set by `adopt` without a source.",
+    UNKNOWN_COLUMNS: "Not set by `adopt` without a source, or by `topic create` without a sample.",
     MAX_MESSAGE_BYTES: "Only over JDBC.",
 }
 

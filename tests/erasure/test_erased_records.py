@@ -146,8 +146,8 @@ def test_a_copy_by_an_earlier_release_keeps_consumed_files_out_of_its_replacemen
     lake.copy_topic("original", "people")
     delete_notes(lake)
     with pytest.raises(Refused, match="did not record which input had been read"):
-        init_people(lake, folder, replace=True, settings={"publish.table": True})
-    init_people(lake, folder, replace=True, confirm=True)
+        init_people(lake, folder, replace=True)
+    init_people(lake, folder, replace=True, confirm=True, settings={"publish.table": True})
     assert read_published(lake) == {1: "one"}
 
 

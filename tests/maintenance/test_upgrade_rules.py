@@ -129,7 +129,7 @@ REPLICA = {"replica.of": "shop/public.orders"}
         (DATABASE_READ, REPLICA, ["max.message.bytes"]),
         (DATABASE_READ, {**REPLICA, "max.message.bytes": "5"}, []),
         (build_row(LedgerRow, more=None), {}, ["restore"]),
-        (build_row(StoredRow, token="a.csv:2:f#0", load="f"), {}, ["append"]),
+        (build_row(StoredRow, token="a.csv:2:f#0", load="f"), {}, ["bulk"]),
         (build_row(StoredRow, token="a.csv:2:f#0", load="f"), {"producer.id.expiration.ms": "1"}, []),
         (build_row(StoredRow, token="numbered:a.csv:2:f#0", load="f"), {}, []),
     ],

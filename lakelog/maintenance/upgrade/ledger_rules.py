@@ -33,7 +33,7 @@ def list_changes(log: TopicLog, *, now: int) -> list[Change]:
     if _has_recent_bulk_load(rows, since=compute_expiry_cutoff(log, now)):
         changes.append(
             Change(
-                "append --bulk: a load of several files that release 0.2.0 or earlier began is not resumed, and would"
+                "bulk loads: one of several files that release 0.2.0 or earlier began is not resumed, and would"
                 " start again. If one was interrupted, finish it with that release before the upgrade."
             )
         )
