@@ -272,4 +272,6 @@ def collect_tables(
 
 def ship_decoder() -> None:
     """Send the decoder's code with the plan, because executors may not have lakelog installed."""
-    ship_modules("lakelog.ingest.columns", "lakelog.ingest.messages", "lakelog.ingest.values")
+    ship_modules(
+        "lakelog.ingest.columns", "lakelog.ingest.messages", "lakelog.ingest.values", "lakelog.model.input_settings"
+    )
