@@ -81,7 +81,7 @@ def test_every_entry_point_shows_a_warning(expect, spark, tmp_path, monkeypatch,
 
 
 def test_report_that_cannot_be_written(stored, cli, tmp_path, monkeypatch):
-    def fail(file, content):
+    def fail(file, content, **options):
         raise OSError("No space left on device")
 
     monkeypatch.setattr("lakelog.run.reporting.report_files.write", fail)
