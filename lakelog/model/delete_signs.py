@@ -98,7 +98,8 @@ def list_delete_words(name: str, condition: str = "") -> list[str]:
     if OPERATION_NAME.fullmatch(split_words(name)):
         return list(DELETE_WORDS)
     if is_deleted_name(name):
-        return list(TRUE_WORDS)
+        # Access and Visual Basic write true as -1.
+        return [*TRUE_WORDS, "-1"] if re.search(r"\s=\s*1$", condition) else list(TRUE_WORDS)
     listed = [word for word in DELETE_WORDS if f"'{word}'" in condition.lower().replace('"', "'")]
     # This word may have been guessed from the word for an insert.
     return [*listed, "remove"] if "delete" in listed else listed

@@ -16,7 +16,7 @@ CHANGED = "(updated?|modified|modification|changed?|commit)"
 VERSION = "(version|revision|rev|seq|sequence|lsn|scn)(_(no|num|number))?"
 # The pattern, the types, and whether the name speaks of the row itself. password_changed_at does not.
 ORDER_NAMES = (
-    (re.compile(r"(.*_)?modstamp"), TIME_TYPES, True),
+    (re.compile(r"(.*_)?modstamp|fivetran_start"), TIME_TYPES, True),
     (
         re.compile(rf"((last|date|time|row|record|sys)_)*{CHANGED}(_(at|on|date|time|ts|timestamp|dt|utc|ms))*"),
         TIME_TYPES,
@@ -25,7 +25,7 @@ ORDER_NAMES = (
     (re.compile(rf"((row|record|sys_change|change)_)?{VERSION}"), INTEGER_TYPES, True),
     (re.compile(rf"(.*_)?{CHANGED}(_.*)?"), TIME_TYPES, False),
     (re.compile(rf"(.*_)?{VERSION}"), INTEGER_TYPES, False),
-    (re.compile(r"(event_)?(ts|ts_ms|time|timestamp)|as_of"), TIME_TYPES, True),
+    (re.compile(r"(event_)?(ts|ts_ms|time|timestamp)|as_of|source_timestamp"), TIME_TYPES, True),
 )
 # When a loader has read the row, which orders the rows if nothing of their own does.
 LOADED_NAME = re.compile(r".*_(extracted|emitted|synced)(_at)?")

@@ -87,21 +87,37 @@ def guess_choices(
 
 
 def list_markers(topic: str, unmapped: Sample, mapping: RowMapping) -> list[DeleteMarker]:
-    """List the columns that may mark deletes, including the fields that ``select`` takes out of a struct."""
+    """List the columns that may mark deletes, including the fields that ``select`` takes out of a struct.
+
+    The fields of a struct of metadata count too, if a loader has added it or it lies beside the struct with the row.
+    """
     markers = find_markers(list_types(unmapped.schema), unmapped.rows, topic=topic)
     lifted = [lift[0] for item in mapping.select if (lift := parse_lift(item)) and lift[1] is None]
     for column in unmapped.schema:
-        if (column.name,) in lifted and is_struct(column.dataType):
+        is_envelope = _is_metadata(column.name) and (bool(lifted) or proposals.is_loader_column(column.name))
+        if ((column.name,) in lifted or is_envelope) and is_struct(column.dataType):
             markers += find_markers(list_types(column.dataType), unmapped.rows, topic=topic, parent=column.name)
     return markers
+
+
+def _is_metadata(name: str) -> bool:
+    return name.lower().endswith(("meta", "metadata"))
 
 
 def _guess_order(guesses: Guesses, types: dict[str, str], keys: Sequence[str], unmapped: Sample) -> None:
     feed = find_feed(unmapped.schema.names)
     spellings = {proposals.split_words(name): name for name in types if types[name] != "binary"}
     position = [spellings.get(proposals.split_words(name), "") for name in feed.position] if feed else []
-    if position and all(position):
-        guesses.proposed["order_by"] = ",".join(position)
+    if feed and position and all(position):
+        order = ",".join(position)
+        if feed.commit is None:
+            guesses.proposed["order_by"] = order
+        else:
+            reason = (
+                f"{order} starts at 0 in each export, so a later change can have a lower value. Sort each export by it"
+                " and order by none, unless all exports start at the same snapshot."
+            )
+            guesses.doubts["order_by"] = Doubt(reason, [NONE, order])
         return
     names = proposals.list_order_candidates(types, keys)
     if len(names) == 1:
@@ -113,6 +129,9 @@ def _guess_order(guesses: Guesses, types: dict[str, str], keys: Sequence[str], u
 
 def _guess_deletes(guesses: Guesses, markers: Sequence[DeleteMarker]) -> None:
     supported = [marker for marker in markers if not marker.doubt]
+    if all(find_feed([marker.column]) for marker in supported):
+        # A feed's columns of operations say the same.
+        supported = supported[:1]
     conditions = [marker.condition for marker in supported or markers]
     if len(supported) == 1:
         guesses.proposed["delete_when"] = conditions[0]
@@ -145,7 +164,7 @@ def _doubt_key(
     )
     for column in sample.schema:
         if column.name in WRAPPER_NAMES and is_struct(column.dataType) and "id" in column.dataType.names:
-            select = spell_option("select", f"{column.name}.*")
+            select = spell_option("select", _build_unwrapping(sample, column.name))
             return Doubt(f"{key} may identify an event. For the rows in {column.name}, add {select}.", [key])
     if rivals:
         return Doubt(f"The sample does not show that {key} identifies a row.", [*rivals[:MAX_CANDIDATES], key])
@@ -164,11 +183,17 @@ def propose_select(sample: Sample) -> Proposal | None:
         return None
     wrappers = []
     for column in sample.schema:
-        if is_struct(column.dataType) and not column.name.lower().endswith(("meta", "metadata")):
+        if is_struct(column.dataType) and not _is_metadata(column.name):
             wrappers.append(column.name)
     if len(wrappers) != 1:
         return None
-    kept = [wrappers[0], *proposals.list_order_candidates(list_types(sample.schema), ())[:1]]
+    return Proposal(
+        "select", _build_unwrapping(sample, wrappers[0]), f"The rows seem to be in {wrappers[0]}.", alternative
+    )
+
+
+def _build_unwrapping(sample: Sample, wrapper: str) -> str:
+    """Build the ``select`` for the fields of a struct, and for the column beside it that orders the changes."""
+    kept = [wrapper, *proposals.list_order_candidates(list_types(sample.schema), ())[:1]]
     quoted = [name if name.isidentifier() else quote_identifier(name) for name in kept]
-    select = ", ".join([f"{quoted[0]}.*", *quoted[1:]])
-    return Proposal("select", select, f"The rows seem to be in {wrappers[0]}.", alternative)
+    return ", ".join([f"{quoted[0]}.*", *quoted[1:]])

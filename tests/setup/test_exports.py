@@ -12,6 +12,8 @@ import pyarrow.parquet
 import pytest
 
 from lakelog.cli.console.context import CommandContext
+from lakelog.model.change_feeds import find_feed
+from lakelog.model.delete_signs import list_delete_words
 
 DAY_1, DAY_2, DAY_3 = (f"2026-03-0{day} 10:00:00" for day in (1, 2, 3))
 LSN = [f"0x0000002A0000{number:04X}0003" for number in range(9, 14)]
@@ -20,6 +22,26 @@ LSN = [f"0x0000002A0000{number:04X}0003" for number in range(9, 14)]
 def airbyte(number, **data):
     envelope = {"_airbyte_ab_id": f"u{number}", "_airbyte_emitted_at": 1772359200000 + number}
     return json.dumps({**envelope, "_airbyte_data": {"_ab_cdc_deleted_at": None, **data}}) + "\n"
+
+
+def stitch(number, key, value, deleted_at=None):
+    added = {"_sdc_batched_at": DAY_1, "_sdc_sequence": 1772359200000 + number, "_sdc_table_version": 0}
+    return json.dumps({"id": key, "v": value, **added, "_sdc_deleted_at": deleted_at}) + "\n"
+
+
+def qlik(number, operation, key, value):
+    return f"2026030110000000{number:019},{operation[0]},{operation},{DAY_1},{key},{value}\n"
+
+
+def datastream(number, change_type, key, value):
+    time = f"2026-03-01T10:00:0{number}.000Z"
+    metadata = {"table": "t", "change_type": change_type, "is_deleted": change_type.endswith("DELETE")}
+    event = {"uuid": f"u{number}", "read_timestamp": time, "source_timestamp": time, "source_metadata": metadata}
+    return json.dumps({**event, "payload": {"id": key, "v": value}}) + "\n"
+
+
+def stripe(*customers):
+    return json.dumps({"object": "list", "has_more": False, "data": customers}, indent=2)
 
 
 # The extension, the header, the rows of two days, the proposals, and the published id and v.
@@ -168,6 +190,136 @@ EXPORTS = {
         {},
         [(1, Decimal("0.75")), (2, Decimal("-0.50")), (3, Decimal("1.25"))],
     ),
+    "fivetran": (
+        "csv",
+        "id,v,_fivetran_deleted,_fivetran_synced\n",
+        [f"1,a,false,{DAY_1}\n2,b,false,{DAY_1}\n", f"1,c,false,{DAY_2}\n2,b,true,{DAY_2}\n"],
+        {"order_by": "_fivetran_synced", "delete_when": "_fivetran_deleted"},
+        [(1, "c")],
+    ),
+    "fivetran_history": (
+        "csv",
+        "id,v,_fivetran_start,_fivetran_active,_fivetran_synced\n",
+        [f"1,a,{DAY_1},true,{DAY_1}\n", f"1,c,{DAY_2},true,{DAY_2}\n1,a,{DAY_1},false,{DAY_2}\n"],
+        {"order_by": "_fivetran_start"},
+        [(1, "c")],
+    ),
+    "stitch": (
+        "jsonl",
+        "",
+        [stitch(1, 1, "a") + stitch(2, 2, "b"), stitch(3, 1, "c") + stitch(4, 2, "b", DAY_2)],
+        {"order_by": "_sdc_sequence", "delete_when": "_sdc_deleted_at IS NOT NULL"},
+        [(1, "c")],
+    ),
+    "bigquery_times": (
+        "csv",
+        "id,v,_CHANGE_TYPE,_CHANGE_TIMESTAMP\n",
+        [
+            f"1,a,INSERT,{DAY_1}.123456 UTC\n2,b,INSERT,{DAY_1}.123456 UTC\n",
+            f"1,c,UPDATE,{DAY_2} UTC\n2,b,DELETE,{DAY_2} UTC\n",
+        ],
+        {"order_by": "_CHANGE_TIMESTAMP", "delete_when": "_CHANGE_TYPE = 'DELETE'"},
+        [(1, "c")],
+    ),
+    "qlik": (
+        "csv",
+        "header__change_seq,header__change_oper,header__operation,header__timestamp,id,v\n",
+        [
+            qlik(1, "INSERT", 1, "a") + qlik(2, "INSERT", 2, "b"),
+            qlik(4, "DELETE", 2, "b") + qlik(3, "UPDATE", 1, "c") + qlik(3, "BEFOREIMAGE", 1, "a"),
+        ],
+        {"order_by": "header__change_seq", "delete_when": "header__change_oper = 'D'"},
+        [(1, "c")],
+    ),
+    "sqlcl": (
+        "csv",
+        '\n"ID","V","DELETED_FLAG","LAST_UPDATE_DATE"\n',
+        [
+            '1,"a","N",01-MAR-26\n2,"b","N",01-MAR-26\n\n2 rows selected. \n\n',
+            '1,"c","N",02-MAR-26\n2,"b","Y",02-MAR-26\n\n2 rows selected. \n\n',
+        ],
+        {"order_by": "LAST_UPDATE_DATE", "delete_when": "DELETED_FLAG", "date_format": "d-MMM-yy"},
+        [(1, "c")],
+    ),
+    "nested_flag": (
+        "jsonl",
+        "",
+        [
+            '{"id": 1, "v": "a", "_meta": {"deleted": false}}\n{"id": 2, "v": "b", "_meta": {"deleted": false}}\n',
+            '{"id": 2, "v": "b", "_meta": {"deleted": true}}\n',
+        ],
+        {"delete_when": "_meta.deleted"},
+        [(1, "a")],
+    ),
+}
+ICEBERG = "id,v,_change_type,_change_ordinal,_commit_snapshot_id\n"
+HUBSPOT = '"Record ID","V","Company ID","Last Modified Date"\n'
+# The extension, the files, each stop of init with the options that answer it, the stop of the run with the source's
+# option that answers it, and the published key and v.
+ADVISED_EXPORTS = {
+    "datastream": (
+        "jsonl",
+        [
+            datastream(1, "INSERT", 1, "a") + datastream(2, "INSERT", 2, "b"),
+            datastream(4, "UPDATE-INSERT", 1, "c")
+            + datastream(3, "UPDATE-INSERT", 1, "late")
+            + datastream(5, "DELETE", 2, "b"),
+        ],
+        [
+            "--select 'payload.*, source_timestamp'",
+            "--delete-when \"source_metadata.change_type = 'DELETE' OR source_metadata.is_deleted\"",
+        ],
+        None,
+        [(1, "c")],
+    ),
+    "iceberg": (
+        "csv",
+        [
+            f"{ICEBERG}1,a,INSERT,0,71\n2,b,INSERT,1,72\n",
+            f"{ICEBERG}3,x,INSERT,0,73\n1,c,INSERT,1,74\n1,a,DELETE,1,74\n",
+            f"{ICEBERG}2,b,DELETE,0,75\n3,x,DELETE,0,75\n",
+        ],
+        ["--order-by none"],
+        None,
+        [(1, "c")],
+    ),
+    "redshift_unload": (
+        "csv",
+        ["id|v|is_deleted\n1|a|f\n2|b|f\n", "id|v|is_deleted\n1|c\\|d|f\n2|b|t\n"],
+        [],
+        ("--escapes backslash", 'escapes = "backslash"'),
+        [(1, "c|d")],
+    ),
+    "mysql_outfile": (
+        "tsv",
+        [
+            f"1\ta\t{DAY_1}\t\\N\n2\tb\t{DAY_1}\t\\N\n3\tx\t{DAY_1}\t\\N\n",
+            f"1\tc\\\nd\t{DAY_2}\t\\N\n2\tb\t{DAY_2}\t{DAY_2}\n",
+        ],
+        ["--columns id,v,updated_at,deleted_at"],
+        ("--escapes backslash", 'escapes = "backslash"'),
+        [(1, "c\nd"), (3, "x")],
+    ),
+    "hubspot": (
+        "csv",
+        [
+            f'{HUBSPOT}"1","a","71","2026-03-01 10:00"\n"2","b","72","2026-03-01 10:01"\n',
+            f'{HUBSPOT}"1","c","72","2026-03-02 10:00"\n',
+        ],
+        ["--key-columns record_id"],
+        None,
+        [(1, "c"), (2, "b")],
+    ),
+    "stripe": (
+        "json",
+        [
+            stripe({"id": "cus_1", "v": "a"}, {"id": "cus_2", "v": "b"}),
+            stripe({"id": "cus_1", "v": "c"}, {"id": "cus_2", "deleted": True}),
+        ],
+        [],
+        ("set a condition on deleted", 'delete_when = "deleted"'),
+        [("cus_1", "c")],
+    ),
 }
 NEED_SPARK = ("airbyte_json", "change_data_feed")
 
@@ -222,6 +374,44 @@ def test_published_rows(spark, cli, name):
     assert read_published(spark) == EXPORTS[name][4]
 
 
+@pytest.mark.long
+@pytest.mark.parametrize("name", ADVISED_EXPORTS)
+def test_published_rows_after_the_advice(spark, cli, name):
+    extension, files, answers, later_stop, rows = ADVISED_EXPORTS[name]
+    Path(f"in/2026-03-01.{extension}").write_text(files[0])
+    command = "init t ./in --yes"
+    for answer in answers:
+        stop = cli(command)
+        assert stop.code == 2
+        assert ("--columns" if answer.startswith("--columns") else answer) in stop.err
+        command += f" {answer}"
+    succeed(cli, command)
+    succeed(cli, "run --all")
+    for day, text in enumerate(files[1:], 2):
+        Path(f"in/2026-03-0{day}.{extension}").write_text(text)
+    if later_stop is not None:
+        advice, option = later_stop
+        stop = cli("run --all")
+        assert stop.code == 2
+        assert advice in stop.err
+        config = Path("lakelog.toml")
+        config.write_text(config.read_text().replace('directory = "./in"', f'directory = "./in", {option}'))
+    succeed(cli, "run --all")
+    published = spark.read.format("delta").load(str(Path("lake/t/published").absolute()))
+    assert sorted(map(tuple, published.select(published.columns[0], "v").collect())) == rows
+
+
+def test_a_feed_is_found_by_the_column_that_the_condition_reads():
+    names = ["header__change_seq", "header__change_oper", "header__operation", "id"]
+    assert find_feed(names, among=["HEADER__OPERATION"]).old_row == "beforeimage"
+    assert find_feed(names, among=["id"]) is None
+
+
+def test_minus_one_is_a_missed_delete_only_for_a_flag():
+    assert "-1" in list_delete_words("deleted", "deleted = 1")
+    assert "-1" not in list_delete_words("deleted", "deleted != '-1'")
+
+
 @pytest.mark.parametrize(
     ("text", "message"),
     [
@@ -242,6 +432,7 @@ def test_published_rows(spark, cli, name):
         ("id,v,note\n1,NULL,\n2,Smith,a\n", "Add --null NULL to the command. If that is text, add --null ''"),
         ('id,v\n1,"a\n2,b"\n', "line 2: .*--quote none.*--quote double"),
         (f"1,{DAY_1},{DAY_1}\n", "name its columns with --columns"),
+        (f"{ICEBERG}1,a,INSERT,0,71\n", "_change_ordinal starts at 0 in each export.*Add --order-by none or"),
         ("id,v\n", "has a header but no rows"),
         ("", "1.csv is empty"),
     ],

@@ -39,6 +39,8 @@ def drop_outdated_rows(table: TabularInput, feed: ChangeFeed, keys: Sequence[str
     is_delete = (operation == feed.delete.lower()) & is_valid & ~is_old
     position = [columns[name] for name in feed.position if name in columns]
     identity = [*(F.col(quote_identifier(name)) for name in keys), *position]
+    if feed.commit is not None and feed.commit in columns:
+        identity.append(columns[feed.commit])
     aliases = [f"{INTERNAL}change_{index}" for index in range(len(identity))]
     file = F.coalesce(F.col(SRC), F.lit(""))
     changes = table.rows.groupBy(*[column.alias(name) for column, name in zip(identity, aliases, strict=True)]).agg(

@@ -198,8 +198,8 @@ def _apply_conditions(
         table = _mark_doubtful_deletes(_mark_deletes(table, matches), mapping.delete_when, matches)
         if own_flag is not None:
             table = flagged.mark_rows(table, mapping, types, own_flag, is_deleted=_is_valid(table) & matches)
-        feed = find_feed(table.columns)
-        if feed and not probing and feed.column in map(str.lower, _find_columns(table, mapping.delete_when)):
+        feed = find_feed(table.columns, among=_find_columns(table, mapping.delete_when))
+        if feed and not probing:
             table = drop_outdated_rows(table, feed, _find_keys(table, mapping, types))
     if ABSENT in table.rows.columns and (table.origin.partial or UNAVAILABLE in table.origin.events):
         table = _reject_absent_operands(table, mapping)
