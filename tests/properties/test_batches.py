@@ -42,7 +42,7 @@ BAD: dict[str, tuple[str, dict[str, Any]]] = {
 
 
 def _assert_rejected(lake: Lake, examples: int, *, derandomize: bool) -> None:
-    topic = topics.create_topic(lake, HEADER, partitions=3, settings=STRICT)
+    topic = topics.create_topic(lake, HEADER, partitions=3, config=STRICT)
     topic.append([{**GOOD, "partition": 1}])
     topic.merge()
 

@@ -31,7 +31,7 @@ class CleaningHarness:
     def __init__(self, lake: Lake, clock: Clock, kind: RuleCase) -> None:
         config = {"segment.bytes": 14, "min.cleanable.dirty.ratio": 0, "delete.retention.ms": DAY}
         self.kind, self.clock, self.model = kind, clock, Model(kind.rule)
-        self.topic = topics.create_topic(lake, kind, partitions=HISTORIES, settings=config)
+        self.topic = topics.create_topic(lake, kind, partitions=HISTORIES, config=config)
         self.cleans, self.expired, self.late = Counter[int](), set[int](), set[int]()
         self.held: Held = {}
         self.position: dict[int, int] = {}

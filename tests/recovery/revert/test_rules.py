@@ -35,7 +35,7 @@ def expect(kind, loads, reverted):
 @pytest.mark.parametrize("kind", require_in_ci(RULE_CASES, BY_HEADER), ids=str)
 def test_revert_drops_the_load(lake, kind):
     generator, config = random.Random(kind.name), STORAGE[RULE_CASES.index(kind) % len(STORAGE)]
-    topic = topics.create_topic(lake, kind, partitions=2, settings=config)
+    topic = topics.create_topic(lake, kind, partitions=2, config=config)
     if config is None:
         lake.spark.sql(f"ALTER TABLE {topic.silver.sql()} SET TBLPROPERTIES (delta.enableChangeDataFeed = true)")
 
