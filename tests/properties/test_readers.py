@@ -41,7 +41,7 @@ def _check_snapshot_and_tail(lake: Lake, kind: RuleCase, logs: list[list[Record]
             lake,
             kind,
             partitions=len(logs),
-            settings={"segment.bytes": chance.choice([40, 400, 1 << 30]), "min.cleanable.dirty.ratio": 0},
+            config={"segment.bytes": chance.choice([40, 400, 1 << 30]), "min.cleanable.dirty.ratio": 0},
         ),
         Model(kind.rule),
     )
