@@ -265,6 +265,17 @@ def require_same_names(layout: CsvLayout, names: list[str], of: str) -> None:
         )
 
 
+def list_repeated_headers(layout: CsvLayout) -> list[list[str]]:
+    """List the records that are the header again, as in files that were joined, also with a byte order mark.
+
+    In a file of one column, a value may well equal the column's name.
+    """
+    if not layout.has_header or len(layout.header) < 2:
+        return []
+    first, *others = layout.header
+    return [[first, *others], [f"\ufeff{first}", *others], [f'\ufeff"{first}"', *others]]
+
+
 def parse_records(
     stream: Any, layout: CsvLayout, settings: CsvSettings, first_line: int = 1
 ) -> Iterator[tuple[int, list[str], str, str | None]]:
@@ -274,6 +285,7 @@ def parse_records(
     """
     csv.field_size_limit(2**31 - 1)
     codec, errors = choose_codec(layout.encoding)
+    repeated_headers = list_repeated_headers(layout)
     if first_line > 1:
         codec = codec.removesuffix("-sig")
         layout = layout._replace(skip_lines=0, has_header=False, has_ruler=False)
@@ -300,7 +312,7 @@ def parse_records(
     may_have_footer = len(layout.header) > 1 or layout.has_ruler
     try:
         for fields in reader:
-            if fields and line > header_line:
+            if fields and line > header_line and fields not in repeated_headers:
                 record = "".join(raw)
                 footer = FOOTER.fullmatch(record) if len(fields) == 1 and may_have_footer else None
                 if footer is None:

@@ -21,6 +21,7 @@ from lakelog.ingest.files.csv import (
     list_notes,
     list_null_doubts,
     list_null_markers,
+    list_repeated_headers,
     parse_records,
     require_same_names,
 )
@@ -329,7 +330,7 @@ def read_pieces(
 def _split_regular(data: bytes, layout: CsvLayout, settings: CsvSettings) -> list[pyarrow.Array] | None:
     """Split records into columns with Arrow. Return None if any record needs Python's parser or has a problem."""
     import pyarrow
-    from pyarrow import csv
+    from pyarrow import compute, csv
 
     # Arrow would drop a byte order mark.
     if not all(layout.header[layout.has_index :]) or data.startswith(codecs.BOM_UTF8):
@@ -358,6 +359,8 @@ def _split_regular(data: bytes, layout: CsvLayout, settings: CsvSettings) -> lis
     columns = [column.combine_chunks() for column in table.columns]
     # The fields that are left out must not hold any of the line breaks by which records are numbered.
     if layout.has_index and table.num_rows != data.count(b"\n"):
+        return None
+    if list_repeated_headers(layout) and compute.index(columns[-1], layout.header[-1]).as_py() >= 0:
         return None
     named = columns[layout.has_index :]
     return None if _may_have_doubts(named, layout, settings) else named

@@ -46,6 +46,8 @@ def test_the_advised_option_reads_the_file(text, advice, options, names):
         ("id         ,name  \n-----------,------\n          1,a b   \n\n(1 rows affected)\n", ["a b"]),
         (" id | name \n----+------\n  1 | a\n(1 row)\n\n", ["a"]),
         ("id|name\n1|a\n\n1 row selected.\n", ["a"]),
+        ("id,name\n1,a\nid,name\n2,name\n", ["a", "name"]),
+        ('\ufeff"id","name"\n1,a\n\ufeff"id","name"\n2,b\n', ["a", "b"]),
     ],
 )
 def test_layouts_that_need_no_option(text, names):
@@ -140,3 +142,9 @@ def test_compression_that_the_name_hides_is_named(compress, message):
 def test_invalid_options(options):
     with pytest.raises(InvalidRequest):
         CsvOptions(**options).check()
+
+
+def test_pieces_skip_a_repeated_header_too():
+    data = b"id,name\n1,a\n2,b\nid,name\n3,c\n4,name\n"
+    settings = build_settings(CsvOptions(), ["id", "name"])
+    assert read_in_pieces(data, settings, [0, 2]) == read_whole(data, settings)
