@@ -12,7 +12,7 @@ from lakelog import InvalidRequest, Lake
 from lakelog.model.names import quote_literal
 from lakelog.storage.catalog_views import read_mark
 from tests.compatibility.write_release_5fa898eb import NOW
-from tests.compatibility.write_release_34cc6455 import BRONZE, PRODUCTION, SCHEMA, USER_COMMENT, adopt
+from tests.compatibility.write_release_34cc6455 import BRONZE, PRODUCTION, SCHEMA, SETTINGS, USER_COMMENT, adopt
 from tests.sources.table.bronze import list_warnings
 from tests.tables import unpack_lake
 
@@ -59,7 +59,7 @@ def test_opens_without_damage(spark, lake):
 
 def test_guessed_delete_stops_at_a_removal_until_it_is_confirmed(spark, lake):
     lake.upgrade()
-    configuration = adopt(lake)
+    configuration = adopt(lake, settings=SETTINGS)
     (source,) = configuration["topics"]["orders"]["sources"]
     assert source["removed_rows"] == "delete"
 
@@ -70,7 +70,7 @@ def test_guessed_delete_stops_at_a_removal_until_it_is_confirmed(spark, lake):
 
     spark.sql(f"DELETE FROM {BRONZE} WHERE id = 4")
     spark.sql(f"INSERT INTO {BRONZE} VALUES (6, 'new', TIMESTAMP'2023-03-01')")
-    assert run_orders(lake, adopt(lake, removed_rows="delete")) == []
+    assert run_orders(lake, adopt(lake, settings=SETTINGS, removed_rows="delete")) == []
     published = spark.table(PRODUCTION).select("id", "status", "channel").collect()
     assert sorted(published) == [(3, "new", "store"), (5, "paid", "store"), (6, "new", "web")]
 

@@ -16,6 +16,7 @@ SCHEMA = "release_34cc6455"
 BRONZE = f"{SCHEMA}.bronze"
 PRODUCTION = f"{SCHEMA}.production"
 USER_COMMENT = "Ask Ann"
+SETTINGS = {"history.keep": True}
 
 
 def adopt(lake, **options):
@@ -26,7 +27,6 @@ def adopt(lake, **options):
         source=BRONZE,
         key_columns="id",
         order_by="updated_at",
-        config={"history.keep": True},
         **options,
     )
     return adopted.configuration
@@ -52,12 +52,12 @@ def write(spark, folder):
         USING delta TBLPROPERTIES (delta.feature.allowColumnDefaults = 'supported')""")
     spark.sql(f"INSERT INTO {PRODUCTION} SELECT *, 'store' FROM {BRONZE}")
     lake = Lake(spark, SCHEMA, clock=lambda: NOW)
-    trial = adopt(lake, trial=True)
+    trial = adopt(lake, config=SETTINGS, trial=True)
 
     for table in (BRONZE, PRODUCTION):
         spark.sql(f"UPDATE {table} SET status = 'paid', updated_at = TIMESTAMP'2023-02-01' WHERE id = 5")
     lake.run(trial)
-    switched = adopt(lake)
+    switched = adopt(lake, config=SETTINGS)
 
     spark.sql(f"DELETE FROM {BRONZE} WHERE id = 1")
     lake.run(switched)
