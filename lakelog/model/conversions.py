@@ -24,7 +24,9 @@ def to_pandas(table: pyarrow.Table) -> pandas.DataFrame:
     nullable = {getattr(pyarrow, f"int{bits}")(): getattr(pandas, f"Int{bits}Dtype")() for bits in (8, 16, 32, 64)}
     # Arrow looks up dtypes by column name, and a query result can repeat a name.
     numbered = table.rename_columns([str(index) for index in range(table.num_columns)])
-    frame = numbered.to_pandas(types_mapper={**nullable, pyarrow.bool_(): pandas.BooleanDtype()}.get)
+    frame = numbered.to_pandas(
+        types_mapper={**nullable, pyarrow.bool_(): pandas.BooleanDtype()}.get, integer_object_nulls=True
+    )
     frame.columns = table.column_names
     return frame
 

@@ -93,3 +93,12 @@ def test_message_value_is_converted(value, shape, options, schema, expected):
 )
 def test_ambiguous_message_value_is_rejected(value, shape, options, schema, problem):
     assert problem in decode(value, shape, options, schema)
+
+
+@pytest.mark.parametrize("text", ["2026-03-14T24:00:00", "2026-03-14T24:00:00.000000Z"])
+def test_hour_24_is_rejected_on_every_python(text):
+    """Since Python 3.14, `datetime.fromisoformat` reads it as the next midnight. Spark rejects it."""
+    convert = RecordConverters("fail").build("value.val", delta_types.DeltaType("timestamp"))
+    with pytest.raises(RecordProblem, match="should be timestamp"):
+        convert(text)
+    assert "should be timestamp" in str(decode(text, "timestamp"))

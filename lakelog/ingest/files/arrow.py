@@ -63,9 +63,14 @@ def _to_arrow_table(source: Any) -> tuple[pyarrow.Table, Sequence[str | None]]:
     try:
         if type(source).__module__.startswith("pandas") and hasattr(source, "columns"):
             return _from_pandas(source)
+        if _is_lazy(source):
+            source = source.collect()
+        if type(source).__module__.startswith("polars") and hasattr(source, "columns"):
+            # Polars' stream has categories as dictionaries of string views, which Arrow cannot cast to strings.
+            return source.to_arrow(), ()
         if hasattr(source, "__arrow_c_array__") and not hasattr(source, "__arrow_c_stream__"):
             return pyarrow.Table.from_batches([pyarrow.record_batch(source)]), ()
-        return pyarrow.table(source.collect() if _is_lazy(source) else source), ()
+        return pyarrow.table(source), ()
     except (pyarrow.ArrowException, TypeError, ValueError) as error:
         raise InvalidRequest(f"Cannot convert the input to Arrow: {str(error).splitlines()[0][:300]}.") from error
 
@@ -99,15 +104,13 @@ def _find_ambiguous_deletes(source: Any, column: Any) -> list[str | None]:
     flag = next((source[name] for name in ("tombstone", "_tombstone") if name in source.columns), None)
     flagged = [False] * len(column) if flag is None else [item is True or str(item) == "True" for item in flag]
     missing = {pandas.NA: "NA", pandas.NaT: "NaT"}
+    # pandas 3 turns None among strings into NaN, unless the column holds objects.
+    advice = "to delete the key, use None in a column with dtype=object, or set the tombstone flag"
     problems: list[str | None] = []
     for value, is_missing, is_tombstone in zip(column, column.isna(), flagged, strict=True):
         ambiguous = is_missing and value is not None and not is_tombstone
         name = next((name for sentinel, name in missing.items() if value is sentinel), "NaN")
-        problems.append(
-            f"value is {name}, which is not treated as a delete; to delete the key, use None or set the tombstone flag"
-            if ambiguous
-            else None
-        )
+        problems.append(f"value is {name}, which is not treated as a delete; {advice}" if ambiguous else None)
     return problems
 
 

@@ -37,7 +37,8 @@ Schema = Mapping[str, Any]
 NO_SCHEMA: Schema = {}
 LOCAL_EPOCH = datetime.fromisoformat("1970-01-01")
 # The usual spellings, which `datetime.fromisoformat` reads many times faster than `parse_text`.
-USUAL_TIME = re.compile(r"\d{4}-\d\d-\d\d(?:[T ][0-2]\d:\d\d:\d\d(?:\.\d{3}|\.\d{6})?(Z?))?", re.ASCII)
+# Since Python 3.14 it also reads 24:00, which Spark rejects.
+USUAL_TIME = re.compile(r"\d{4}-\d\d-\d\d(?:[T ](?:[01]\d|2[0-3]):\d\d:\d\d(?:\.\d{3}|\.\d{6})?(Z?))?", re.ASCII)
 
 
 class Mismatch(ValueError):

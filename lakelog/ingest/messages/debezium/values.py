@@ -56,7 +56,7 @@ MAX_MICROS = (MAX_DAY + 1) * MICROS_PER_DAY - 1
 NUMBER = re.compile(r"\s*[+-]?(\d+\.?\d*|\.\d+)([eE][+-]?\d+)?\s*", re.ASCII)
 HEX = re.compile(r"(?:[0-9A-Fa-f]{2})+")
 ISO_TIME = re.compile(r"\d\d:\d\d:\d\d(\.\d+)?Z")
-ISO_MICROS = re.compile(r"\d{4}-\d\d-\d\dT\d\d:\d\d:\d\d\.\d{6}Z")
+ISO_MICROS = re.compile(r"\d{4}-\d\d-\d\dT(?:[01]\d|2[0-3]):\d\d:\d\d\.\d{6}Z")
 
 
 class DebeziumConverters(ColumnConverters):
