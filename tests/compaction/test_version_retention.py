@@ -69,6 +69,8 @@ def test_concurrent_merge_of_late_record_keeps_version(
 def test_version_is_kept_while_log_has_late_record(lake: Lake, clock: Clock) -> None:
     """Otherwise a rebuild would bring the key back. The version is dropped once the late record is cleaned."""
     config = {"compaction.strategy": "timestamp", "delete.retention.ms": 0, "tombstone.version.retention.ms": DAY}
+    # The records are dated 1970, so a clean would otherwise close their segment as idle.
+    config |= dict.fromkeys(("segment.ms", "max.compaction.lag.ms"), 2**63 - 1)
     topic = lake.create_topic("t", key="STRING", value="INT", settings=config)
     topic.append(
         [

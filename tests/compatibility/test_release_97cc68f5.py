@@ -7,7 +7,7 @@ from pathlib import Path
 
 import pytest
 
-from lakelog import Lake
+from lakelog import InvalidRequest, Lake
 from lakelog.model import limits
 from tests.compatibility.upgrading import open_upgraded
 from tests.compatibility.write_release_97cc68f5 import DAY_MS, LAST_RUN, SCHEMA, run, send
@@ -57,6 +57,10 @@ def test_project_continues_with_its_rule_for_flagged_rows_and_is_purged_within_t
 
     # Member 1's change is late.
     send(spark, (1, "trial", 2, False), (4, "closed", 6, True))
+    with pytest.raises(InvalidRequest, match="flagged_row"):
+        run(spark, LAST_RUN + DAY_MS)
+    assert read_members(spark) == members
+    Lake(spark, SCHEMA, clock=lambda: LAST_RUN + DAY_MS).topic("members").configure({"soft.delete.values": "stored"})
     run(spark, LAST_RUN + DAY_MS)
     members[4] = ("basic", True)
     periods = [
