@@ -101,6 +101,7 @@ STARTUP_ERROR_PREFIXES = ("Error", "Invalid", "Unrecognized", "Conflicting", "Ex
 # Prefixes of the lines that Spark prints on every start.
 STARTUP_NOISE_PREFIXES = (
     "WARNING: Using incubator",
+    "WARNING: package sun.security.action not in java.base",
     "Using Spark's default",
     "Setting default log level",
     "To adjust logging level",
