@@ -30,6 +30,7 @@ def read_parquet(spark: SparkSession, paths: Sequence[str]) -> DataFrame | None:
     """Read Parquet files. Return None if only pyarrow can read them.
 
     Their timestamps then have nanoseconds, or only some of the files have a zone, or a type for a column.
+    Or Spark rejects a column's type, such as a time of day, and pyarrow's reader names the column.
 
     A column missing from a file is NULL there, as it would be if the file were appended alone.
 
@@ -48,7 +49,7 @@ def read_parquet(spark: SparkSession, paths: Sequence[str]) -> DataFrame | None:
         return rows
     except Exception as error:
         if (
-            has_condition(error, "PARQUET_TYPE_ILLEGAL")
+            has_condition(error, "PARQUET_TYPE_ILLEGAL", "UNSUPPORTED_TIME_TYPE")
             or MIXED_TIMESTAMPS.search(str(error))
             or MIXED_WITH_NULLS.search(str(error))
         ):
