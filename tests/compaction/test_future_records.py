@@ -22,5 +22,5 @@ def test_a_segment_that_starts_in_2099_is_rolled_and_cleaned(lake, clock):
     topic = lake.create_topic("t", key="STRING", value="STRING", settings=SETTINGS)
     topic.append([{"key": "a", "value": "secret", "timestamp": YEAR_2099}, {"key": "a", "value": "new"}])
     clock.tick(31 * DAY)
-    assert topic.clean(roll_idle=True).records == 1
+    assert topic.clean().records == 1
     assert [row["value"] for row in topic.read().collect()] == ["new"]

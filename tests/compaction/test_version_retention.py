@@ -11,6 +11,7 @@ from lakelog import Lake, OffsetOutOfRange
 from lakelog.compaction.tombstones import TombstoneUpdate
 from lakelog.latest.silver import REMEMBERED
 from lakelog.storage import tables
+from tests.compaction.topics import NEVER_IDLE
 from tests.conftest import Clock
 
 DAY = 86_400_000
@@ -69,8 +70,7 @@ def test_concurrent_merge_of_late_record_keeps_version(
 def test_version_is_kept_while_log_has_late_record(lake: Lake, clock: Clock) -> None:
     """Otherwise a rebuild would bring the key back. The version is dropped once the late record is cleaned."""
     config = {"compaction.strategy": "timestamp", "delete.retention.ms": 0, "tombstone.version.retention.ms": DAY}
-    # The records are dated 1970, so a clean would otherwise close their segment as idle.
-    config |= dict.fromkeys(("segment.ms", "max.compaction.lag.ms"), 2**63 - 1)
+    config |= NEVER_IDLE
     topic = lake.create_topic("t", key="STRING", value="INT", settings=config)
     topic.append(
         [
@@ -160,6 +160,7 @@ def test_deleted_view_excludes_retained_versions(lake: Lake, clock: Clock) -> No
 def test_zero_retention_keeps_version_for_late_record(lake: Lake, clock: Clock) -> None:
     """Even with ``tombstone.version.retention.ms=0``, a late record in the log must not bring the key back."""
     config = {"compaction.strategy": "timestamp", "delete.retention.ms": 0, "tombstone.version.retention.ms": 0}
+    config |= NEVER_IDLE
     topic = lake.create_topic("t", key="STRING", value="INT", settings=config)
     topic.append([{"key": "ann", "value": 1, "timestamp": 1}, {"key": "ann", "tombstone": True, "timestamp": 3}])
     topic.roll()

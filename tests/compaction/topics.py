@@ -8,6 +8,8 @@ from lakelog import Topic
 
 DAY = 86_400_000
 AT_ONCE = {"min.cleanable.dirty.ratio": "0", "delete.retention.ms": str(DAY)}
+# For records dated 1970 that must stay in the active segment. A clean would otherwise close it as idle.
+NEVER_IDLE = dict.fromkeys(("segment.ms", "max.compaction.lag.ms"), 2**63 - 1)
 
 
 def read_latest(topic: Topic) -> dict[bytes, int]:

@@ -170,4 +170,5 @@ def test_policy_decides_about_doubtful_rows(lake, write_file):
     topic.configure({"input.hazards": "warn"})
     assert sorted(topic.append(path, select=select, delete_when="op = 'D'").warnings.values()) == [1, 2]
     topic.configure({"input.hazards": "ignore"})
-    assert topic.append(path, select=select, delete_when="op = 'D'").warnings == {}
+    ignored = topic.append(path, select=select, delete_when="op = 'D'", token="again")
+    assert (ignored.repeated, ignored.warnings) == (False, {})

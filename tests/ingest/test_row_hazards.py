@@ -139,9 +139,10 @@ def test_messages_and_record_timestamps(lake, write_file):
 @pytest.mark.long
 def test_a_clean_batch_costs_no_job(lake, write_file):
     topic = create_topic(lake)
-    path = write_file("in.json", *map(json.dumps, to_records(STORED[:1])))
     jobs = []
     for hazards, unknown in (("ignore", "fail"), ("fail", "add")):
+        # A repeated append of one file would be skipped.
+        path = write_file(f"{hazards}.json", *map(json.dumps, to_records(STORED[:1])))
         topic.configure({"input.hazards": hazards, "unknown.columns": unknown})
         append = functools.partial(topic.append, path)
         # count_jobs names its group after the function, which therefore has to stay alive.

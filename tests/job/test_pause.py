@@ -20,6 +20,7 @@ from lakelog.sources.files import loading
 from tests.job.idle_lakes import WEBHOOK
 from tests.job.incidents import CHOICES, INIT, deliver
 from tests.job.webhooks import receive_alerts
+from tests.printed import run_printed
 from tests.sources.databases.replicas import read_rows, run, run_json
 
 REASON = "Ann's <b>export</b> at ${env:HOME} has a wrong url \\"
@@ -66,7 +67,9 @@ def test_restored_topic_is_skipped_until_it_is_resumed(spark, cli):
     assert "lakelog_paused_since_timestamp_seconds{" in metrics
     assert 'unit="file"} 1.0' in metrics
 
+    # The restore also holds the file that it removed.
     run(cli, "resume orders")
+    run_printed(cli, run(cli, "run --all", 2).err, "--accept")
     run(cli, "run --all --metrics-file run.prom")
     assert read_rows("orders") == [(1, 10)]
     assert "lakelog_paused_since_timestamp_seconds{" not in Path("run.prom").read_text()

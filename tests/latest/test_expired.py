@@ -7,6 +7,7 @@ from typing import TYPE_CHECKING, Any
 import pytest
 
 from lakelog.compaction.tombstones import TombstoneUpdate
+from tests.compaction.topics import NEVER_IDLE
 from tests.latest.topics import CLEANED, append_records, read_live
 
 if TYPE_CHECKING:
@@ -76,7 +77,7 @@ def test_key_rewritten_after_its_delete_expired_verifies(lake: Lake) -> None:
 def test_delete_removed_only_from_the_log_still_applies(lake: Lake, monkeypatch: pytest.MonkeyPatch) -> None:
     """Cleaning is interrupted between its two commits while the log has a late record for the key."""
     topic = lake.create_topic(
-        "t", key="STRING", value="STRING", settings={**VERSIONED, "tombstone.version.retention.ms": -1}
+        "t", key="STRING", value="STRING", settings={**VERSIONED, **NEVER_IDLE, "tombstone.version.retention.ms": -1}
     )
     append_with_timestamps(topic, k=(10, "10"), a=(1, "1"))
     append_with_timestamps(topic, k=(20, None))

@@ -56,7 +56,7 @@ def test_names_of_dumps_and_of_repeated_files(lake, tmp_path):
     write(tmp_path / "a" / "rows.csv", "first", [1, 2])
     write(tmp_path / "b" / "rows.csv", "bad", [1])
     topic.append(str(tmp_path / "a" / "rows.csv"))
-    topic.append(str(tmp_path / "a" / "rows.csv"))
+    topic.append(str(tmp_path / "a" / "rows.csv"), token="again")
     topic.sync(str(tmp_path / "b" / "rows.csv"))
     topic.merge()
     with pytest.raises(InvalidRequest, match=r"rows\.csv matches 2 files.*Give more of the path"):
