@@ -63,6 +63,7 @@ def backfill_topic(
     with hints_for_topic(name), own_session.run_operation(lake.spark), lock:
         if resumed := _resume_switch(lake, name, options):
             return resumed
+        side_topics.require_free_names(lake.table, name)
         if not options.dry_run and inheritance.find_interrupted(lake, name) is not None:
             # Its creation takes over what a deleted topic of this name has left, such as its erased keys.
             apply_declarations(base, settings.select_topics(name), dry_run=False)
@@ -114,6 +115,7 @@ def _prepare_and_switch(
             return preview
         if not attempts.is_retry:
             before_switch(preview)
+        side_topics.require_free_names(lake.table, name)
         plan = successor.plan_switch(uuid.uuid4().hex)
         if switch.begin(lake, name, plan, successor.live, successor.end):
             return _finish(lake, plan, preview)

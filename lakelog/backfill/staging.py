@@ -28,7 +28,7 @@ from lakelog.model.records import Types, list_flat_columns
 from lakelog.model.side_topics import STAGED_SUFFIX
 from lakelog.model.targets import TARGETS
 from lakelog.model.topic_log import TopicLog
-from lakelog.model.topic_properties import FORMER_COLUMNS, PREDECESSORS, SETTLED, Operation, select_kept
+from lakelog.model.topic_properties import BELONGS_TO, FORMER_COLUMNS, PREDECESSORS, SETTLED, Operation, select_kept
 from lakelog.model.transform import TRANSFORM_SETTINGS
 from lakelog.model.widening import build_struct
 from lakelog.publishing import ownership, publish, target
@@ -202,7 +202,7 @@ def create_staged(lake: LakeContext, name: str, definition: Definition, properti
         partitions=definition.partitions,
         settings=definition.settings,
         comments=definition.comments,
-        inherited=properties,
+        inherited={**properties, BELONGS_TO: name},
         now=lake.clock(),
     )
     staged = open_context(lake, staged_name)

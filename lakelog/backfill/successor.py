@@ -17,7 +17,7 @@ from lakelog.backfill.differences import compare_rows
 from lakelog.backfill.handover import Handover, Pending
 from lakelog.backfill.lost_input import LostInput, format_names
 from lakelog.backfill.mapping_changes import MappingChanges
-from lakelog.backfill.switch import open_context
+from lakelog.backfill.switch import change_properties, open_context
 from lakelog.errors import NOTHING_WRITTEN, InvalidRequest, LakelogError, Refused, extend_message, join_sentences
 from lakelog.ingest.inputs.tabular import flatten_type
 from lakelog.latest.erasure import erased
@@ -28,7 +28,6 @@ from lakelog.model.hints import command_hint, name_option, spell_options
 from lakelog.model.names import TableRef, quote_identifier
 from lakelog.model.results import format_warnings
 from lakelog.model.results.backfills import Backfilled, RowDifferences
-from lakelog.model.retry import retry_on_conflict
 from lakelog.model.text import format_count
 from lakelog.model.topic_log import TopicLog
 from lakelog.model.topic_properties import ACCEPTED
@@ -36,7 +35,7 @@ from lakelog.model.warning import warn
 from lakelog.publishing import columns, ownership, rows
 from lakelog.sources import checkouts, held
 from lakelog.sources.append import append_from
-from lakelog.storage import table_properties, tables
+from lakelog.storage import tables
 
 if TYPE_CHECKING:
     from pyspark.sql import DataFrame
@@ -237,11 +236,3 @@ class Successor(ABC):
 
 def _read_rows(log: TopicLog) -> DataFrame:
     return rows.read_live(log, None, erased.read_erasures(log.spark, log.root, log.uuid))
-
-
-def change_properties(topic: TopicContext, wanted: Mapping[str, str | None]) -> None:
-    """Set those properties of a log that differ, and unset those given as None."""
-    changes = {name: text for name, text in wanted.items() if text != topic.properties.get(name)}
-    if changes:
-        retry_on_conflict(topic.name, lambda: table_properties.change(topic.spark, topic.bronze, changes))
-        topic.refresh()

@@ -12,6 +12,7 @@ Each step from the third on can be repeated.
 
 from __future__ import annotations
 
+from collections.abc import Mapping
 from dataclasses import replace
 
 from lakelog.api.binding.context import TopicContext
@@ -33,7 +34,7 @@ from lakelog.model.results import Published
 from lakelog.model.retry import retry_on_conflict
 from lakelog.model.side_topics import EARLIER_SUFFIX, STAGED_SUFFIX
 from lakelog.model.targets import TARGETS
-from lakelog.model.topic_properties import ACCEPTED_ROOTS, PAUSED
+from lakelog.model.topic_properties import ACCEPTED_ROOTS, BELONGS_TO, PAUSED
 from lakelog.publishing import ownership, target
 from lakelog.storage import commit_cache, moving, table_properties
 
@@ -83,7 +84,9 @@ def finish(lake: LakeContext, name: str, plan: Switch) -> Published | None:
         _exchange_tables(lake, name, plan)
         topics = {name: plan.incoming}
         if plan.outgoing is not None:
-            _hand_over_name(open_context(lake, parking), open_context(lake, name))
+            outgoing = open_context(lake, parking)
+            _hand_over_name(outgoing, open_context(lake, name))
+            change_properties(outgoing, {BELONGS_TO: name})
             topics[parking] = plan.outgoing
         side_topics.store_state(lake.table, name, BackfillState(earlier=plan.earlier, switch=plan), topics)
     live = open_context(lake, name)
@@ -149,8 +152,15 @@ def _hand_over_name(outgoing: TopicContext, incoming: TopicContext) -> None:
     """Give the incoming topic the pause and the published tables."""
     wanted: dict[str, str | None] = {name: outgoing.properties.get(name) for name in NAME_PROPERTIES}
     wanted |= ownership.build_succession(outgoing.log, {})
-    changes = {name: text for name, text in wanted.items() if text != incoming.properties.get(name)}
-    retry_on_conflict(incoming.name, lambda: table_properties.change(incoming.spark, incoming.bronze, changes))
+    change_properties(incoming, wanted)
+
+
+def change_properties(topic: TopicContext, wanted: Mapping[str, str | None]) -> None:
+    """Set those properties of a log that differ, and unset those given as None."""
+    changes = {name: text for name, text in wanted.items() if text != topic.properties.get(name)}
+    if changes:
+        retry_on_conflict(topic.name, lambda: table_properties.change(topic.spark, topic.bronze, changes))
+        topic.refresh()
 
 
 def _clean_up(lake: LakeContext, name: str, plan: Switch) -> None:

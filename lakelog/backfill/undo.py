@@ -13,7 +13,8 @@ from lakelog.backfill.handover import Handover
 from lakelog.backfill.lost_input import LostInput, format_names
 from lakelog.backfill.lost_rows import Gap, join_adjacent, list_file_spans
 from lakelog.backfill.mapping_changes import find_changes
-from lakelog.backfill.successor import UNCHANGED, Successor, change_properties
+from lakelog.backfill.successor import UNCHANGED, Successor
+from lakelog.backfill.switch import change_properties
 from lakelog.errors import NOTHING_WRITTEN, NotFound, Refused
 from lakelog.ingest.inputs.tabular import flatten_type
 from lakelog.latest.erasure import erased, erased_keys

@@ -18,7 +18,6 @@ from lakelog.metadata.progress import read_progress
 from lakelog.model.config import HISTORY_COLUMNS, RULE_SETTINGS
 from lakelog.model.log_state import TRUNCATE
 from lakelog.model.names import quote_identifier, quote_literal, quote_schema
-from lakelog.model.side_topics import is_side_topic
 from lakelog.model.table_comments import DERIVED_MARKER, describe_history_limits, is_derived_comment
 from lakelog.model.topic_log import TopicLog
 from lakelog.model.tracked_columns import list_tracked_columns
@@ -39,7 +38,7 @@ def create(log: TopicLog, *, temporary: bool = False) -> None:
 
     They raise an error while the latest table needs a rebuild, because its versions cannot be compared with the log's.
     """
-    if not temporary and ("/" in log.root or is_side_topic(log.name)):
+    if not temporary and ("/" in log.root or log.owner is not None):
         return
     needs_rebuild = _needs_rebuild(log)
     if needs_rebuild and temporary:

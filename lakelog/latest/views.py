@@ -21,7 +21,6 @@ from lakelog.model.hints import cli_hint
 from lakelog.model.names import TableRef, quote_identifier, quote_schema
 from lakelog.model.queries import strip_trailing_semicolons
 from lakelog.model.records import Types, list_flat_columns
-from lakelog.model.side_topics import is_side_topic
 from lakelog.model.spark_functions import F
 from lakelog.model.sql_tokens import blank_comments
 from lakelog.model.table_comments import describe_view
@@ -143,7 +142,7 @@ def prepend_views(definitions: Mapping[str, str], query: str) -> str:
 
 def create(log: TopicLog) -> None:
     """Create or update a topic's views in its catalog schema."""
-    if "/" in log.root or is_side_topic(log.name):
+    if "/" in log.root or log.owner is not None:
         return
     skipped: list[str] = []
     for name, select in build_view_queries(log.name, log.silver, log.table, log.types).items():

@@ -9,7 +9,6 @@ from typing import TYPE_CHECKING, Any
 
 from lakelog.metadata.progress import Progress
 from lakelog.model.names import TableRef, to_local_path
-from lakelog.model.side_topics import is_side_topic
 from lakelog.model.targets import CURRENT, HISTORY, TARGETS, Target
 from lakelog.model.topic_log import TopicLog
 from lakelog.storage.commits import get_commit_tag
@@ -25,7 +24,7 @@ DEFAULT_NAME = CURRENT.directory
 
 def locate(log: TopicLog) -> TableRef | None:
     """Return the published table of ``log.target``, which may not exist yet, or None if the topic has no such table."""
-    if is_side_topic(log.name):
+    if log.owner is not None:
         return None
     return resolve(log.spark, log.root, log.name, log.config.text(log.target.setting), log.target)
 
@@ -42,7 +41,7 @@ def list_published(log: TopicLog) -> list[tuple[TopicLog, TableRef]]:
 
 def is_published(log: TopicLog) -> bool:
     """Return whether the topic publishes its live rows, its history or both."""
-    return not is_side_topic(log.name) and any(is_enabled(log.config.text(target.setting)) for target in TARGETS)
+    return log.owner is None and any(is_enabled(log.config.text(target.setting)) for target in TARGETS)
 
 
 def is_enabled(setting: str | bool) -> bool:

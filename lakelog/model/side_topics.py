@@ -1,33 +1,43 @@
-"""The names of the two topics that a backfill keeps beside a live one. No I/O.
+"""The two topics that a backfill keeps beside a live one. No I/O.
 
-They can be opened by name, but the lake does not list them, and they have neither views nor published tables.
+They can be opened by name, but the lake does not list them, and they have neither views nor published tables. A user's
+topic may have the same kind of name, so only a property of the log makes a topic a side topic.
 """
 
 from __future__ import annotations
 
+from collections.abc import Mapping
+
 from lakelog.errors import Conflict
 from lakelog.model.hints import spell_command
+from lakelog.model.topic_properties import BELONGS_TO
 
 # The topic that is being built, and the one that the last backfill has replaced.
 STAGED_SUFFIX = "__backfill"
 EARLIER_SUFFIX = "__undo"
+SUFFIXES = (STAGED_SUFFIX, EARLIER_SUFFIX)
 
 
-def get_live_name(name: str) -> str:
-    """Return the name of the topic that a side topic belongs to. Any other name is returned as it is."""
-    return name.removesuffix(STAGED_SUFFIX).removesuffix(EARLIER_SUFFIX)
+def list_side_names(topic: str) -> list[str]:
+    """List the names that a topic's side topics have."""
+    return [topic + suffix for suffix in SUFFIXES]
 
 
-def is_side_topic(name: str) -> bool:
-    """Return whether a name is that of a side topic."""
-    return name.endswith((STAGED_SUFFIX, EARLIER_SUFFIX))
+def remove_side_suffix(name: str) -> str:
+    """Return the topic whose backfill would use a name, or that name if there is none."""
+    return name.rpartition("__")[0] if name.endswith(SUFFIXES) else name
+
+
+def find_owner(name: str, properties: Mapping[str, str]) -> str | None:
+    """Return the live topic if the log with this name and these properties is a side topic's, and otherwise None."""
+    owner = BELONGS_TO.read(properties)
+    return owner if name in list_side_names(owner) else None
 
 
 def build_switch_error(topic: str) -> Conflict:
-    """Build the error for a topic in the middle of a switch."""
-    backfill = spell_command("backfill", get_live_name(topic))
+    """Build the error for a live topic in the middle of a switch."""
     return Conflict(
         f"{topic}: a backfill is switching the topic's tables, or was interrupted while it did.",
         effect="Nothing was written, and the published table has its rows.",
-        fix=f"Retry in a moment. If the backfill has ended, run `{backfill}` to complete it.",
+        fix=f"Retry in a moment. If the backfill has ended, run `{spell_command('backfill', topic)}` to complete it.",
     )

@@ -22,7 +22,8 @@ class TopicLog:
 
     Internal functions take it as ``log``, often with ``now``, the time of the operation in epoch milliseconds.
     ``target`` says which of the topic's published tables the functions in `lakelog.publishing` work on.
-    ``accepted`` has the ids of the hazards that the user has accepted.
+    ``accepted`` has the ids of the hazards that the user has accepted. ``owner`` is set for a topic that a backfill
+    keeps beside a live one, and names that one.
     """
 
     name: str
@@ -38,10 +39,16 @@ class TopicLog:
     comments: Mapping[str, str] = field(default_factory=dict, compare=False)
     target: Target = CURRENT
     accepted: Sequence[str] = field(default=(), compare=False)
+    owner: str | None = field(default=None, compare=False)
 
     def aim_at(self, target: Target) -> TopicLog:
         """Return the same topic with another target."""
         return self if target == self.target else replace(self, target=target)
+
+    @property
+    def live_name(self) -> str:
+        """The name that the topic's suites and transforms know it by, also during a backfill."""
+        return self.owner or self.name
 
     @property
     def quarantine(self) -> TableRef:

@@ -173,6 +173,9 @@ IMPORTED = _declare("imported", _parse_words, replace=DROP, copy=DROP, export=DE
 #: Set on a rebuild's temporary topic: the old ``topic``, its ``uuid``, its ``published`` table's setting, and the table
 #: ``properties`` of the copy that replaces it.
 REBUILD_PLAN = _declare("rebuilds", _parse_object, replace=DROP, copy=DROP, export=DROP, rebuild=DROP, repair=KEEP)
+#: The topic whose backfill has built or replaced this log. Under that name followed by ``__backfill`` or ``__undo``,
+#: the log is a side topic.
+BELONGS_TO = _declare("belongs.to", str, replace=DERIVE, copy=DROP, export=DROP, rebuild=DROP, repair=KEEP)
 #: The files that `revert --reload` has taken out, and that the publish waits for. Release 0.10.0 and earlier set it to
 #: ``true`` until a replacement had loaded all its sources.
 RELOADING = _declare("reloading", _parse_awaited, replace=DROP, copy=KEEP, export=KEEP, rebuild=KEEP, repair=KEEP)

@@ -12,7 +12,7 @@ from types import SimpleNamespace
 from typing import TYPE_CHECKING, Any, NamedTuple
 
 from lakelog.errors import InvalidConfig
-from lakelog.model.side_topics import get_live_name
+from lakelog.model.side_topics import remove_side_suffix
 from lakelog.model.toml_tables import SettingType
 
 if TYPE_CHECKING:
@@ -115,7 +115,7 @@ class Delivery:
 
     def __post_init__(self) -> None:
         # A function must give the same rows in a backfill as in a run.
-        object.__setattr__(self, "topic", get_live_name(self.topic))
+        object.__setattr__(self, "topic", remove_side_suffix(self.topic))
 
     def __reduce__(self) -> tuple[Any, ...]:
         # A UDF may refer to it, and executors may not have lakelog installed.

@@ -9,7 +9,6 @@ from pathlib import Path
 from lakelog.errors import InvalidConfig
 from lakelog.ingest.columns import list_known_names
 from lakelog.model.names import resolve_folder
-from lakelog.model.side_topics import get_live_name
 from lakelog.model.topic_log import TopicLog
 from lakelog.quality import deletes
 from lakelog.quality.suites import DEFAULT, STAGES, Suite, parse_suite
@@ -57,7 +56,7 @@ def load_audit_suite(log: TopicLog) -> Suite:
 
 def _load_suite(log: TopicLog, stage: str, *, always: bool) -> Suite | None:
     folder = log.config.text("quality.suites").strip().rstrip("/")
-    topic_file = f"{get_live_name(log.name)}/{stage}.json"
+    topic_file = f"{log.live_name}/{stage}.json"
     default_file = f"{DEFAULT}/{stage}.json"
     texts = read_text_files(folder, [default_file, topic_file]) if folder else {}
     if texts is None:
@@ -87,7 +86,7 @@ def _check_relative_folder(log: TopicLog, folder: str) -> None:
     resolved = resolve_folder(folder)
     if not folder or setting.origin != "topic" or os.path.isabs(folder) or resolved == folder:
         return
-    if not read_text_files(folder, [f"{get_live_name(log.name)}/{stage}.json" for stage in STAGES]):
+    if not read_text_files(folder, [f"{log.live_name}/{stage}.json" for stage in STAGES]):
         raise InvalidConfig(
             f"quality.suites={folder} is relative, and {resolved} contains no suites for {log.name}."
             " Set it again from the correct working directory, which stores it as an absolute path.",

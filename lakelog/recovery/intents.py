@@ -57,7 +57,7 @@ def finish(log: TopicLog, end: LogEnd, *, now: int) -> None:
         erase.finish(log, end, intent, now=now)
     elif intent.operation == SWITCH:
         # Only a backfill moves tables, so that two processes never move the same files.
-        raise build_switch_error(log.name)
+        raise build_switch_error(log.live_name)
     elif intent.operation == DELETE:
         delete.drop(
             log.spark, log.root, log.name, log.uuid, keeps_quarantine=delete.KEEPS_QUARANTINE in intent.arguments

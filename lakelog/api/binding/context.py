@@ -17,6 +17,7 @@ from lakelog.model.ordering import OrderingRule
 from lakelog.model.records import Types
 from lakelog.model.results import Pause
 from lakelog.model.retry import MAX_ATTEMPTS
+from lakelog.model.side_topics import find_owner
 from lakelog.model.topic_log import TopicLog
 from lakelog.model.topic_properties import ACCEPTED
 from lakelog.storage import commit_cache, own_session, reader, scratch, table_properties
@@ -117,6 +118,7 @@ class TopicContext:
             self.rule,
             self.comments,
             accepted=self.accepted,
+            owner=find_owner(self.name, self.properties),
         )
 
     def refresh(self) -> None:

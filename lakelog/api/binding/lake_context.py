@@ -7,7 +7,7 @@ from collections.abc import Callable, Sequence
 from dataclasses import dataclass
 from typing import TYPE_CHECKING
 
-from lakelog.api.binding.lake_table import TOPIC_PROPERTY_PREFIX, LakeTable
+from lakelog.api.binding.lake_table import SIDE_PROPERTY_PREFIX, TOPIC_PROPERTY_PREFIX, LakeTable
 from lakelog.api.topic import Topic
 from lakelog.errors import Damaged, InvalidRequest, LakelogError, TopicNotFound, build_needs_spark_error
 from lakelog.model.config import did_you_mean
@@ -114,13 +114,13 @@ class LakeContext:
         return topics
 
     def get_registered_uuid(self, name: str) -> str | None:
-        """Return a topic's registered UUID, or None. Raise `TopicNotFound` if the name is invalid."""
+        """Return a topic's or side topic's registered UUID, or None. Raise `TopicNotFound` if the name is invalid."""
         listed = self.table.require_lake()
         try:
             check_topic_name(name)
         except InvalidRequest as error:
             raise self.build_not_found_error(name) from error
-        return listed.get(TOPIC_PROPERTY_PREFIX + name)
+        return listed.get(TOPIC_PROPERTY_PREFIX + name) or listed.get(SIDE_PROPERTY_PREFIX + name)
 
     def build_not_found_error(self, name: str) -> TopicNotFound:
         """Build the error for an unknown topic, listing the existing ones."""

@@ -11,12 +11,12 @@ from collections.abc import Mapping
 from dataclasses import dataclass
 from typing import TYPE_CHECKING
 
-from lakelog.errors import Conflict, InvalidRequest, NotFound, build_needs_spark_error
+from lakelog.errors import NOTHING_WRITTEN, Conflict, InvalidRequest, NotFound, build_needs_spark_error
 from lakelog.model.config import SETTINGS
 from lakelog.model.hints import cli_hint, lake_repair_hint
 from lakelog.model.names import TableRef
 from lakelog.model.retry import retry_on_conflict
-from lakelog.model.side_topics import build_switch_error, is_side_topic
+from lakelog.model.side_topics import build_switch_error, remove_side_suffix
 from lakelog.model.text import choose_hint
 from lakelog.storage import frames, own_session, table_properties, tables
 from lakelog.storage.filesystem import list_directory
@@ -28,6 +28,7 @@ if TYPE_CHECKING:
     from pyspark.sql import SparkSession
 
 TOPIC_PROPERTY_PREFIX = f"{PREFIX}lake.topic."
+SIDE_PROPERTY_PREFIX = f"{PREFIX}lake.side."
 BACKFILL_PROPERTY_PREFIX = f"{PREFIX}lake.backfill."
 RUNS_SCHEMA = (
     "started_at TIMESTAMP, ended_at TIMESTAMP, run_id STRING, verb STRING, topic STRING, error STRING, report STRING"
@@ -102,13 +103,27 @@ class LakeTable:
         return {
             name.removeprefix(TOPIC_PROPERTY_PREFIX): identity
             for name, identity in sorted(stored.items())
-            if name.startswith(TOPIC_PROPERTY_PREFIX) and not is_side_topic(name)
+            if name.startswith(TOPIC_PROPERTY_PREFIX)
         }
 
     def require_no_switch(self, topic: str) -> None:
         """Raise `Conflict` if a backfill may be moving a topic's tables. Starts no Spark job."""
         if json.loads((self.properties() or {}).get(BACKFILL_PROPERTY_PREFIX + topic, "{}")).get("switch"):
             raise build_switch_error(topic)
+
+    def require_name_unreserved(self, name: str) -> None:
+        """Raise `InvalidRequest` if a new topic's name is in use by another topic's backfill. Starts no Spark job."""
+        stored = self.properties() or {}
+        owner = remove_side_suffix(name)
+        if owner == name or TOPIC_PROPERTY_PREFIX + name in stored:
+            return
+        if SIDE_PROPERTY_PREFIX + name in stored or BACKFILL_PROPERTY_PREFIX + owner in stored:
+            raise InvalidRequest(
+                f"The name {name} is in use by the backfill of {owner}.",
+                effect=NOTHING_WRITTEN,
+                fix="Choose another name.",
+                name="TOPIC_ALREADY_EXISTS",
+            )
 
     def defaults(self) -> dict[str, str]:
         """Return the explicitly set lake-wide defaults by broker setting name. Starts no Spark job.

@@ -13,8 +13,8 @@ from lakelog.cli.console.input import require_choice
 from lakelog.errors import InvalidConfig, InvalidRequest, LakelogError, NotFound, NotReady, TopicNotFound
 from lakelog.model.config import did_you_mean
 from lakelog.model.hints import cli_hint
-from lakelog.model.names import check_root, get_scheme
-from lakelog.model.side_topics import EARLIER_SUFFIX, STAGED_SUFFIX, is_side_topic
+from lakelog.model.names import TableRef, check_root, get_scheme
+from lakelog.model.side_topics import SUFFIXES, find_owner, list_side_names
 from lakelog.model.text import Diagnosis
 from lakelog.project.settings import Settings
 from lakelog.storage import databricks_connect
@@ -96,7 +96,7 @@ def validate_lake(
             # A run finishes the rebuild of a replica, in the middle of which the topic does not exist.
             if writing and settings.databases and is_in_progress(name, existing):
                 continue
-            if any(_is_directory(folder / (name + suffix)) for suffix in (STAGED_SUFFIX, EARLIER_SUFFIX)):
+            if any(_is_directory(folder / side) for side in list_side_names(name)):
                 # A backfill may be moving its tables, which the lake can tell.
                 continue
             _require_unlisted(settings, name)
@@ -163,8 +163,20 @@ def explain_not_a_lake(root: str, folder: Path) -> Diagnosis:
 def list_topic_directories(folder: Path) -> Iterator[str]:
     """Yield the names of the topic directories under a root."""
     for entry in _list_directory(folder):
-        if _is_directory(entry / "bronze" / "_delta_log") and not is_side_topic(entry.name):
+        if _is_directory(entry / "bronze" / "_delta_log") and not _is_side_topic(entry):
             yield entry.name
+
+
+def _is_side_topic(folder: Path) -> bool:
+    if not folder.name.endswith(SUFFIXES):
+        return False
+    from lakelog.storage.reader import read_properties_without_spark
+
+    try:
+        properties = read_properties_without_spark(TableRef(path=str(folder.absolute() / "bronze")))
+    except LakelogError:
+        return False
+    return find_owner(folder.name, properties or {}) is not None
 
 
 def _is_topic(folder: Path) -> bool:

@@ -7,7 +7,7 @@ from dataclasses import dataclass, field
 
 from lakelog.api.binding.context import TopicContext
 from lakelog.api.binding.lake_context import LakeContext
-from lakelog.api.binding.lake_table import RUNS_SCHEMA, TOPIC_PROPERTY_PREFIX
+from lakelog.api.binding.lake_table import RUNS_SCHEMA, SIDE_PROPERTY_PREFIX, TOPIC_PROPERTY_PREFIX
 from lakelog.api.operations import pausing
 from lakelog.api.operations.repair import files, log, stages
 from lakelog.api.operations.repair.plan import PreviewEnded, RepairPlan
@@ -18,6 +18,7 @@ from lakelog.metadata.progress import read_progress, read_stored_progress
 from lakelog.metadata.tail import read_log_end
 from lakelog.model.names import TableRef, check_topic_name
 from lakelog.model.results import Repaired
+from lakelog.model.side_topics import SUFFIXES
 from lakelog.model.text import format_count, hints_for_topic
 from lakelog.recovery.repair import damage, spark_only, topic_definition
 from lakelog.recovery.repair.refill import Shortfall
@@ -72,13 +73,21 @@ def has_shared_losses(context: LakeContext) -> bool:
     return any(survey.has_lost_rows for survey in damaged.values()) or ("runs" not in damaged and not context.is_lake())
 
 
-def _find_topics(context: LakeContext) -> dict[str, str]:
-    """Return the id of each topic that has a log or a latest table."""
+def _find_topics(context: LakeContext, *, sides: bool = False) -> dict[str, str]:
+    """Return the id of each topic that has a log or a latest table, or with ``sides`` of each side topic."""
     if "/" in context.root:
         names = list_directory(context.spark, context.root)
     else:
         names = sorted({table.rpartition("_")[0] for table in tables.list_tables(context.spark, context.root, "")})
+    names = [name for name in names if _is_side_topic(context, name) == sides]
     return {name: identity for name in names if (identity := _read_identity(context, name))}
+
+
+def _is_side_topic(context: LakeContext, name: str) -> bool:
+    if name.endswith(SUFFIXES):
+        with contextlib.suppress(Damaged, InvalidRequest, TopicNotFound):
+            return context.open_topic(name).log.owner is not None
+    return False
 
 
 def _read_identity(context: LakeContext, name: str) -> str | None:
@@ -108,6 +117,8 @@ def _recreate_lake_table(context: LakeContext, plan: RepairPlan) -> None:
         with contextlib.suppress(Damaged, TopicNotFound):
             pausing.pause_topic(context.open_topic(name)._context, DEFAULTS_LOST)
     listed = {TOPIC_PROPERTY_PREFIX + name: identity for name, identity in topics.items()}
+    # What an undo needs is lost, so the next maintenance of their topics deletes these.
+    listed |= {SIDE_PROPERTY_PREFIX + name: identity for name, identity in _find_topics(context, sides=True).items()}
     tables.create(
         frames.create_local_frame(context.spark, RUNS_SCHEMA, []),
         context.table.table,
@@ -145,7 +156,7 @@ def _recreate_log(context: LakeContext, plan: RepairPlan) -> None:
 def _register(context: LakeContext, plan: RepairPlan) -> None:
     """List a topic that is newer than the lake's table. One that is being created or deleted is left alone."""
     topic = context.open_topic(plan.topic)
-    if context.get_registered_uuid(plan.topic) == topic.uuid:
+    if context.get_registered_uuid(plan.topic) == topic.uuid or topic.log.owner is not None:
         return
     try:
         if read_progress(topic.log).empty or read_log_end(topic.log).intent is not None:

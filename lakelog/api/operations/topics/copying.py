@@ -70,6 +70,7 @@ def copy_topic(
     ``is_replica`` means that a database feeds the topic, so that no restore holds its input.
     """
     check_topic_name(name)
+    context.table.require_name_unreserved(name)
     if partitions is not None:
         validate_partitions(partitions)
     reshaping = Reshaping(RowMapping.of(select), key, value)

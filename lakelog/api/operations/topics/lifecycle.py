@@ -27,7 +27,6 @@ from lakelog.model.names import TableRef, check_topic_name, resolve_root
 from lakelog.model.ordering import OrderingRule
 from lakelog.model.records import Types, list_flat_columns
 from lakelog.model.results import TopicDeleted
-from lakelog.model.side_topics import is_side_topic
 from lakelog.model.targets import CURRENT, HISTORY, TARGETS, Target
 from lakelog.model.text import choose_hint
 from lakelog.model.topic_properties import HAS_REPLACED_ROWS, LOADED_WITH, NOTHING_LOADED
@@ -60,8 +59,7 @@ def create_topic(
     `create.create_log`. The log starts with ``properties``, unless it inherits others of those names.
     """
     check_topic_name(name)
-    if is_side_topic(name):
-        raise InvalidRequest(f"{name!r} is not a valid topic name: a backfill needs it.", name="INVALID_TOPIC")
+    context.table.require_name_unreserved(name)
     context.table.require_no_switch(name)
     validate_partitions(partitions)
     pending = inheritance.find_interrupted(context, name)
@@ -181,6 +179,7 @@ def import_topic(context: LakeContext, directory: str | os.PathLike[str], *, nam
     export = manifest.read(path)
     topic_name = export.topic if name is None else name
     check_topic_name(topic_name)
+    context.table.require_name_unreserved(topic_name)
     context.table.require_writable()
     if not context.is_lake():
         context.table.create()
@@ -263,7 +262,7 @@ def delete_topic(
         published=_find_published(context, name, CURRENT),
         history=_find_published(context, name, HISTORY),
     )
-    if dry_run:
+    if dry_run or side_topics.discard_by_name(context.table, name):
         return deleted
     if not is_replaced and inheritance.read(context, name) and not inheritance.find_interrupted(context, name):
         # It is left from a replacement that never began, or that had nothing else left to do.

@@ -3,15 +3,23 @@
 from __future__ import annotations
 
 import json
+from collections.abc import Mapping
 from dataclasses import asdict, dataclass, replace
 
 from lakelog.api.binding.context import TopicContext
-from lakelog.api.binding.lake_table import BACKFILL_PROPERTY_PREFIX, TOPIC_PROPERTY_PREFIX, LakeTable
+from lakelog.api.binding.lake_table import (
+    BACKFILL_PROPERTY_PREFIX,
+    SIDE_PROPERTY_PREFIX,
+    TOPIC_PROPERTY_PREFIX,
+    LakeTable,
+)
+from lakelog.errors import NOTHING_WRITTEN, Damaged, InvalidRequest
 from lakelog.maintenance import delete
 from lakelog.metadata import snapshot_registry, verdicts
-from lakelog.model.names import quote_literal
+from lakelog.model.hints import spell_command
+from lakelog.model.names import TableRef, quote_literal
 from lakelog.model.retry import retry_on_conflict
-from lakelog.model.side_topics import EARLIER_SUFFIX, STAGED_SUFFIX
+from lakelog.model.side_topics import EARLIER_SUFFIX, STAGED_SUFFIX, find_owner, list_side_names, remove_side_suffix
 from lakelog.storage import table_properties, tables
 from lakelog.storage.statement import lock_for_commit
 
@@ -91,17 +99,52 @@ def read_state(table: LakeTable, topic: str) -> BackfillState:
 
 
 def store_state(table: LakeTable, topic: str, state: BackfillState, topics: dict[str, str] | None = None) -> None:
-    """Store the state, and in the same commit register ``topics`` under their ids."""
-    changes: dict[str, str | None] = {TOPIC_PROPERTY_PREFIX + name: uuid for name, uuid in (topics or {}).items()}
+    """Store the state, and in the same commit register the topic or its side topics under the ids in ``topics``."""
+    changes: dict[str, str | None] = {}
+    for name, uuid in (topics or {}).items():
+        prefix = TOPIC_PROPERTY_PREFIX if name == topic else SIDE_PROPERTY_PREFIX
+        changes[prefix + name] = uuid
     changes[BACKFILL_PROPERTY_PREFIX + topic] = None if state == BackfillState() else json.dumps(asdict(state))
+    _change_lake(table, changes)
+
+
+def _change_lake(table: LakeTable, changes: Mapping[str, str | None]) -> None:
     retry_on_conflict(table.root, lambda: table_properties.change(table.spark, table.table, changes))
+
+
+def require_free_names(table: LakeTable, topic: str) -> None:
+    """Raise `InvalidRequest` if another topic has the name of one of a topic's side topics. Starts no Spark job."""
+    for name in list_side_names(topic):
+        if _is_users_topic(table, name):
+            copy = spell_command("topic copy", name, "NEW")
+            raise InvalidRequest(
+                f"A backfill of {topic} needs the name {name}, which another topic has.",
+                effect=NOTHING_WRITTEN,
+                fix=f"Copy that topic to another name with `{copy}`, and then delete it.",
+                name="TOPIC_ALREADY_EXISTS",
+            )
+
+
+def _is_users_topic(table: LakeTable, name: str) -> bool:
+    """Return whether a topic with the name of a side topic is there, and is none. The lake's list may be outdated."""
+    listed = table.require_lake()
+    if TOPIC_PROPERTY_PREFIX + name in listed:
+        return True
+    if SIDE_PROPERTY_PREFIX + name in listed or read_state(table, remove_side_suffix(name)).switch is not None:
+        return False
+    try:
+        stored = table_properties.read(table.spark, TableRef.of(table.root, name, "bronze")) or {}
+    except Damaged:
+        # Its deletion was interrupted.
+        return False
+    return table_properties.IDENTITY in stored and find_owner(name, stored) is None
 
 
 def drop_side_topic(table: LakeTable, name: str) -> None:
     """Delete a side topic with its snapshots and verdicts, or what an interruption has left of it."""
     spark = table.spark
-    registered = table.require_lake().get(TOPIC_PROPERTY_PREFIX + name)
-    if registered is None and not delete.list_tables(spark, table.root, name):
+    registered = table.require_lake().get(SIDE_PROPERTY_PREFIX + name)
+    if registered is None and (_is_users_topic(table, name) or not delete.list_tables(spark, table.root, name)):
         return
     stored = delete.read_topic_uuid(spark, table.root, name)
     delete.drop(spark, table.root, name, stored)
@@ -109,7 +152,7 @@ def drop_side_topic(table: LakeTable, name: str) -> None:
     snapshot_registry.remove(spark, table.root, entries)
     rename_verdicts(table, name, None)
     if registered is not None:
-        table.register_topic(name, None)
+        _change_lake(table, {SIDE_PROPERTY_PREFIX + name: None})
 
 
 def rename_verdicts(table: LakeTable, name: str, new_name: str | None) -> None:
@@ -147,10 +190,20 @@ def discard_all(table: LakeTable, topic: str) -> None:
         store_state(table, topic, BackfillState())
 
 
+def discard_by_name(table: LakeTable, name: str) -> bool:
+    """Delete a side topic at the user's request, which ends its backfill or undo. Return False for any other topic."""
+    if SIDE_PROPERTY_PREFIX + name not in table.require_lake():
+        return False
+    owner = remove_side_suffix(name)
+    table.require_no_switch(owner)
+    discard(table, owner, staged=name.endswith(STAGED_SUFFIX), earlier=name.endswith(EARLIER_SUFFIX))
+    return True
+
+
 def has_side_topics(table: LakeTable, topic: str) -> bool:
     """Return whether a backfill has left anything beside a topic. Starts no Spark job."""
     names = [BACKFILL_PROPERTY_PREFIX + topic]
-    names += [TOPIC_PROPERTY_PREFIX + topic + suffix for suffix in (STAGED_SUFFIX, EARLIER_SUFFIX)]
+    names += [SIDE_PROPERTY_PREFIX + name for name in list_side_names(topic)]
     return not (table.properties() or {}).keys().isdisjoint(names)
 
 
