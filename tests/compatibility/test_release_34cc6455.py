@@ -8,7 +8,7 @@ from pathlib import Path
 
 import pytest
 
-from lakelog import InvalidRequest, Lake
+from lakelog import Lake
 from lakelog.model.names import quote_literal
 from lakelog.storage.catalog_views import read_mark
 from tests.compatibility.write_release_5fa898eb import NOW
@@ -57,16 +57,15 @@ def test_opens_without_damage(spark, lake):
     assert orders.verify().problems == []
 
 
-def test_guessed_delete_stops_at_a_removal_until_it_is_confirmed(spark, lake):
+def test_guessed_delete_holds_because_the_source_has_had_an_update(spark, lake):
     lake.upgrade()
     configuration = adopt(lake, settings=SETTINGS)
     (source,) = configuration["topics"]["orders"]["sources"]
     assert source["removed_rows"] == "delete"
 
     spark.sql(f"DELETE FROM {BRONZE} WHERE id = 2")
-    with pytest.raises(InvalidRequest, match="Version 3 .* would delete 1 key"):
-        run_orders(lake, configuration)
-    assert list_statuses(spark.table(PRODUCTION)) == ORDERS
+    assert run_orders(lake, configuration) == []
+    assert list_statuses(spark.table(PRODUCTION)) == ORDERS[1:]
 
     spark.sql(f"DELETE FROM {BRONZE} WHERE id = 4")
     spark.sql(f"INSERT INTO {BRONZE} VALUES (6, 'new', TIMESTAMP'2023-03-01')")

@@ -139,6 +139,8 @@ def test_sync_matches_the_model(lake, rule):
         else:
             counts["late"] += 1
 
+    # The dump has late rows and rows without a version on purpose, to compare what becomes of them with the model.
+    topic.configure({"input.hazards": "warn"})
     result = topic.sync(dump)
     assert {name: getattr(result, name) for name in counts} == counts
     assert (
