@@ -41,6 +41,8 @@ CHANGED_AT = "changed_at"
 FILE_NOTES = "warning_file"
 # The warning column for a row that ``delete_when`` probably misjudges. This is a hazard.
 DOUBTFUL_DELETE = "warning_doubtful_delete"
+# The warning column for a row with the mark of a delete, which no ``delete_when`` reads. This is a hazard.
+MARKED_ROW = "warning_marked_row"
 # The warning column for a CSV row with a value that an option would read otherwise. This is a hazard too.
 DOUBTFUL_TEXT = "warning_doubtful_text"
 # The warning column for a flagged record whose values the topic would ignore. This is a hazard.

@@ -49,6 +49,8 @@ DOUBTFUL_VALUE = "doubtful_value"
 #: An unquoted CSV value is ``\N`` or ``NULL``, looks escaped, or is ``1.250`` among integers, and no option of the
 #: source says how to read it. Set ``null``, ``escapes`` or ``thousands_separator``.
 AMBIGUOUS_TEXT = "ambiguous_text"
+#: A transform's result depends on ``input_file_name()``, which is empty there. Use ``F.lit(delivery.path)``.
+EMPTY_FILE_NAME = "empty_file_name"
 COLUMN_HAZARDS = (
     MISSING_COLUMNS,
     MISSING_ORDER,
@@ -57,6 +59,7 @@ COLUMN_HAZARDS = (
     NEW_DELETE_FLAG,
     ONLY_KEYS,
     GUESSED_COLUMNS,
+    EMPTY_FILE_NAME,
     AMBIGUOUS_TEXT,
     DOUBTFUL_VALUE,
 )
@@ -82,7 +85,8 @@ CUT_FILE = "cut_file"
 #: A dump in parts has waited in vain for a part or for its marker, so keys may be deleted wrongly. This stops under any
 #: policy.
 INCOMPLETE_DUMP = "incomplete_dump"
-#: A new data file is in a subfolder of a source that is not ``recursive``, so its rows are missing.
+#: A new data file is in a subfolder of a source that is not ``recursive``, or behind a link to a folder, so its rows
+#: are missing.
 UNREAD_FOLDER = "unread_folder"
 #: All files that AWS DMS had written are gone, as after a ``TRUNCATE``, so deleted rows stay.
 REMOVED_FILES = "removed_files"
@@ -114,7 +118,8 @@ IGNORED_DELETE = "ignored_delete"
 #: A transform drops the delete of a live key, or of a key that cannot be traced, so the deleted row stays.
 DROPPED_DELETES = "dropped_deletes"
 #: A transform aggregates, as with ``groupBy`` and ``sum``, and returns a key that the topic or an earlier delivery has,
-#: so the total of one delivery replaces the total so far.
+#: so the total of one delivery replaces the total so far. Or it computes a column over a window that has earlier rows,
+#: which it does not see.
 PARTIAL_TOTALS = "partial_totals"
 #: ``where`` skips the newest row of a live key, so its old row stays. To delete such rows, use ``delete_when``.
 SKIPPED_UPDATE = "skipped_update"
@@ -142,6 +147,13 @@ TIED_DELETE = "tied_delete"
 #: One Delta commit, the first read of a Delta source, or one transformed file has different rows for a key, and no
 #: ordering column decides between them. Either row may be published.
 UNORDERED_ROWS = "unordered_rows"
+#: A file has different rows for a key that ``init`` guessed, and nothing orders them. If the key needs another column,
+#: all but the last of those rows are lost.
+GUESSED_KEY = "guessed_key"
+#: A streaming query has rows of an erased key, which may have been sent before or after the erasure. They stay out.
+ERASED_KEY = "erased_key"
+#: Later rows took values from a load, as partial updates do, so they keep those values if the load is reverted.
+DERIVED_ROWS = "derived_rows"
 #: Several Kafka partitions change one key, and nothing orders the changes, so either may win.
 UNORDERED_PARTITIONS = "unordered_partitions"
 #: A compacted Kafka topic no longer has live keys, and is not known to delete by retention, so deleted rows may stay.
@@ -180,6 +192,9 @@ KEY_HAZARDS = (
     REVIVED_KEY,
     TIED_DELETE,
     UNORDERED_ROWS,
+    GUESSED_KEY,
+    ERASED_KEY,
+    DERIVED_ROWS,
     UNORDERED_PARTITIONS,
     MISSING_KEYS,
     SNAPSHOT_LACKS_KEYS,

@@ -196,6 +196,10 @@ STATED = _declare("stated.options", _parse_words, replace=DROP, copy=DROP, expor
 GIVEN_HAZARDS = _declare("given.hazards", str, replace=DROP, copy=DROP, export=DROP, rebuild=DROP, repair=DROP)
 #: One for each Delta source: whether its ``removed_rows`` was guessed or confirmed, and the value.
 REMOVED_ROWS = _declare("removed.rows.", _parse_words, replace=KEEP, copy=KEEP, export=KEEP, rebuild=KEEP, repair=KEEP)
+#: The key's columns, if ``init`` guessed them from files. It has no effect once the key has other columns.
+GUESSED_KEY_COLUMNS = _declare(
+    "guessed.key", _parse_columns, replace=KEEP, copy=KEEP, export=KEEP, rebuild=KEEP, repair=KEEP
+)
 
 # How the sources were read.
 
