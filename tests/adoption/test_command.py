@@ -19,7 +19,7 @@ pytestmark = pytest.mark.classic("The CLI starts its own session")
 ADOPT = "adopt orders ./orders --from in --key-columns id --order-by rev --delete-when \"op = 'D'\""
 KILLED_BEFORE_PUBLISHING = """
 import os, signal, sys
-from lakelog.api import switch
+from lakelog.adoption import switch
 from lakelog.cli.main import main
 switch.publish_over = lambda *arguments, **options: os.killpg(0, signal.SIGKILL)
 main(sys.argv[1:])
