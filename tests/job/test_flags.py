@@ -14,6 +14,7 @@ from lakelog.model.results import Repaired
 from lakelog.project.settings import Settings
 
 TERMINAL_OPTIONS = {"--json", "--yes", "-y", "--debug"}
+COMMAND_NAMES = {"snapshot": "snapshot create", "upgrade": "lake upgrade"}
 COMMAND_ONLY = {
     "run": {"--from", "--quiet", "-q"},
     "append": {"--bulk", "--chunk", "--epoch", "--expected-offset", "--problems"},
@@ -54,7 +55,7 @@ def topic(monkeypatch):
 
 @pytest.mark.parametrize("job", COMMANDS)
 def test_job_has_the_options_of_its_command(options, job):
-    command = options["lakelog snapshot create" if job == "snapshot" else f"lakelog {job}"]
+    command = options[f"lakelog {COMMAND_NAMES.get(job, job)}"]
 
     missing = set(command) - set(options[f"lakelog-job {job}"]) - TERMINAL_OPTIONS
 

@@ -336,6 +336,12 @@ def _repair(work: JobContext) -> Outcome:
     return _report_result(flags.repair(work.lake, work.given.topic))
 
 
+def _upgrade(work: JobContext) -> Outcome:
+    from lakelog.project.upgrade import upgrade_project
+
+    return Outcome(upgrade_project(work.lake._context, work.settings, dry_run=work.given.dry_run).to_json())
+
+
 def _doctor(work: JobContext) -> Outcome:
     from lakelog.job.commands.self_test import run_self_test
 
@@ -368,5 +374,6 @@ _COMMANDS: dict[str, Callable[[JobContext], Outcome]] = {
     "verify": _verify,
     "repair": _repair,
     "compare": _compare,
+    "upgrade": _upgrade,
     "doctor": _doctor,
 }

@@ -88,6 +88,13 @@ class ApplyFlags(Flags):
 
 
 @dataclass(frozen=True)
+class UpgradeFlags(Flags):
+    """The options of ``upgrade``."""
+
+    dry_run: bool = flag(False, "Only list the rules that would change.")
+
+
+@dataclass(frozen=True)
 class BackfillFlags(Flags):
     """The options of ``backfill``."""
 
@@ -338,4 +345,5 @@ JOB_FLAGS: Mapping[str, type[Flags]] = {
     "verify": VerifyFlags,
     "repair": RepairFlags,
     "compare": CompareFlags,
+    "upgrade": UpgradeFlags,
 }

@@ -30,6 +30,7 @@ COMMANDS = (
     "compare",
     "apply",
     "backfill",
+    "upgrade",
     "doctor",
 )
 EVERY_TOPIC = "process every topic of the lake instead of one"
@@ -128,6 +129,9 @@ def _build_parser() -> Parser:
     doctor.add_argument("--self-test", action="store_true", required=True, help="run the self-test")
     doctor.add_argument("--files-dir", help="a directory for sample files that the job and Spark can both access")
     doctor.set_defaults(topic=None)
+
+    upgrade = add_command("upgrade", "Convert the lake to the current format, and list the changed rules.", topic=False)
+    upgrade.set_defaults(topic=None)
 
     add_command("backfill", "Build the topic again from lakelog.toml and switch to it, without asking.")
     apply = add_command("apply", "Create or update topics to match lakelog.toml. Never deletes.", topic=False)
