@@ -13,7 +13,7 @@ from pyspark.sql import DataFrame, functions
 
 from benchmarks.script import start_stock_session
 from lakelog import Lake, Topic
-from lakelog.api.base_lake import system_clock
+from lakelog.api.binding.lake_context import system_clock
 from lakelog.model.config import PUBLISHED_VECTORS
 from lakelog.storage.catalog import DELETION_VECTORS
 from lakelog.storage.operation_conf import SHUFFLE_PARTITIONS, SNAPSHOT_PARTITIONS

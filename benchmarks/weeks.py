@@ -22,7 +22,7 @@ from benchmarks.measure import read_cpu_seconds
 from benchmarks.retained import RetainedFiles
 from benchmarks.table import Line, show
 from benchmarks.weeks_files import COLUMNS, Workload, generate_files
-from lakelog.api.base_lake import system_clock
+from lakelog.api.binding.lake_context import system_clock
 from lakelog.run import steps
 
 DAY_MS = 86_400_000

@@ -23,7 +23,8 @@ from pyarrow import parquet
 from benchmarks.scheduled import SMALL_CHANGES, SMALL_KEYS, check_rows, run_job, write_configuration, write_rows
 from benchmarks.table import Line, show
 from lakelog import Lake, local_session
-from lakelog.api.base_lake import system_clock
+from lakelog.api.binding.access import get_context
+from lakelog.api.binding.lake_context import system_clock
 from lakelog.log.ledger import LedgerEntry, SourceToken
 from lakelog.maintenance.maintain import RECORD_FILE
 from lakelog.metadata.commit_metadata import build_metadata
@@ -92,7 +93,7 @@ class History:
             moments = [datetime.datetime.fromtimestamp(time / 1000, datetime.UTC) for time in times]
             copies = [replace(report, run=uuid.uuid4().hex, started_at=at, ended_at=at) for at in moments]
             runs_table.record(self.lake.root, copies, None)
-            lease.compact_if_due(self.lake)
+            lease.compact_if_due(get_context(self.lake))
 
 
 def build(spark, folder: Path, base: Path, changes: Path, days: int) -> None:

@@ -16,6 +16,7 @@ from lakelog.adoption.draft import Draft
 from lakelog.adoption.findings import add_findings, review_job
 from lakelog.adoption.mode import Mode
 from lakelog.api.operations import adoption
+from lakelog.api.operations.topics.configuration import configure_topic
 from lakelog.api.operations.topics.starting_over import delete_for_adoption
 from lakelog.backfill import lost_periods
 from lakelog.checks.column_defaults import read_defaults
@@ -48,7 +49,7 @@ from lakelog.sources.volatile import find_scope
 from lakelog.storage import table_properties, tables
 
 if TYPE_CHECKING:
-    from lakelog.api.topic import Topic
+    from lakelog.api.binding.context import TopicContext
     from lakelog.sources.protocol import Source
 
 
@@ -115,7 +116,7 @@ class Adoption(Course):
         result = self._continue(draft.kept_topic, settings) if draft.kept_topic else self._start(settings)
         notes = [*draft.notes, *draft.left_out.describe()]
         if self._options.trial:
-            trial = str(target.locate(self._lake.topic(name).log))
+            trial = str(target.locate(self._lake.open_registered(name).log))
             result = replace(result, trial=trial, notes=[*notes, self._describe_trial()])
         else:
             result = replace(result, notes=[*result.notes, *notes, draft.describe_way_back()])
@@ -129,7 +130,7 @@ class Adoption(Course):
         result = self._adopt(settings)
         # Only a trial compares what its sources compute.
         tried = settings.sources[name] if self._options.trial else ()
-        topic = self._lake.topic(name)
+        topic = self._lake.open_registered(name)
         # The table's rows stand for what the sources would have given with these options.
         record = loaded_with.start_record(settings.sources[name])
         table_properties.change(self._lake.spark, topic.bronze, {**self.properties, **describe_code(tried), **record})
@@ -146,7 +147,7 @@ class Adoption(Course):
         # A trial writes to a table of its own, and its switch judges the differences.
         is_accepted = self._options.trial or self._options.accept_differences
 
-        def prepare(topic: Topic) -> None:
+        def prepare(topic: TopicContext) -> None:
             try:
                 draft.left_out.settle(topic)
                 sources = settings.sources[name]
@@ -157,11 +158,11 @@ class Adoption(Course):
                 # The next attempt may have another ordering column, or be a trial, and must find the name free.
                 if draft.topic is None or draft.mode is Mode.START_AGAIN:
                     with contextlib.suppress(InvalidRequest):
-                        delete_for_adoption(self._lake._context, name)
+                        delete_for_adoption(self._lake, name)
                 raise
 
         return adoption.adopt(
-            self._lake._context,
+            self._lake,
             name,
             str(draft.table),
             key_columns=existing.keys,
@@ -176,7 +177,7 @@ class Adoption(Course):
             prepare=prepare,
         )
 
-    def _delete(self, topic: Topic) -> None:
+    def _delete(self, topic: TopicContext) -> None:
         draft = self._draft
         # A table that cannot be adopted must not cost the user the topic.
         count_rows(draft.existing)
@@ -188,27 +189,27 @@ class Adoption(Course):
         # `review` has counted the periods of an attached table. A detached one may have others, and stays.
         if locate_history(topic.log) is not None:
             switch.drop_trial_table(topic, draft.table, HISTORY)
-        delete_for_adoption(self._lake._context, topic.name)
+        delete_for_adoption(self._lake, topic.name)
 
-    def _continue(self, topic: Topic, settings: Settings) -> Adopted:
+    def _continue(self, topic: TopicContext, settings: Settings) -> Adopted:
         """Change the topic's options, and switch it to the table if that is the mode."""
         draft = self._draft
         result = self._describe(topic)
         if extended := self._extend_column_lists(topic):
-            topic.configure(extended)
+            configure_topic(topic, extended)
         # The function or the options may have changed since the last call.
         draft.left_out.settle(topic, () if draft.mode is Mode.SWITCHED else settings.sources[topic.name])
         if draft.mode is Mode.SWITCHED:
             switch.drop_trial_table(topic, draft.table)
         return self._switch(topic, settings, result) if draft.mode is Mode.SWITCH else result
 
-    def _switch(self, topic: Topic, settings: Settings, result: Adopted) -> Adopted:
+    def _switch(self, topic: TopicContext, settings: Settings, result: Adopted) -> Adopted:
         draft = self._draft
-        adoption.require_unpublished(self._lake._context, topic.name, draft.table)
+        adoption.require_unpublished(self._lake, topic.name, draft.table)
         declared = settings.topics[topic.name].settings if topic.name in settings.topics else {}
         if given := {name: value for name, value in declared.items() if name != target.SETTING}:
-            topic.configure(given)
-        sources = keep_identities(topic._context, settings.sources[topic.name])
+            configure_topic(topic, given)
+        sources = keep_identities(topic, settings.sources[topic.name])
         switched = switch.switch(
             topic,
             draft.existing,
@@ -230,12 +231,12 @@ class Adoption(Course):
             **switched._replace(notes=[*switched.notes, *list_notes(draft.existing)])._asdict(),
         )
 
-    def _extend_column_lists(self, topic: Topic) -> dict[str, str]:
+    def _extend_column_lists(self, topic: TopicContext) -> dict[str, str]:
         """Return the settings that this call adds columns to."""
         lists = self._draft.plan_column_lists()
         return {name: ",".join(names) for name, names in lists.items() if set(names) - set(topic.config.names(name))}
 
-    def _load(self, topic: Topic, sources: Sequence[Source]) -> None:
+    def _load(self, topic: TopicContext, sources: Sequence[Source]) -> None:
         for taken in append_from(topic, sources):
             for batch in taken.batches:
                 self._draft.notes += format_warnings(batch.warnings)
@@ -262,7 +263,7 @@ class Adoption(Course):
             )
         return answer == 0
 
-    def _describe(self, topic: Topic) -> Adopted:
+    def _describe(self, topic: TopicContext) -> Adopted:
         """Describe an existing topic, after checking that the key still identifies each row of the table."""
         draft = self._draft
         return Adopted(

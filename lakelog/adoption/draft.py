@@ -35,7 +35,7 @@ from lakelog.setup.topic_setup import SetupRequest
 from lakelog.storage import frames
 
 if TYPE_CHECKING:
-    from lakelog.api.topic import Topic
+    from lakelog.api.binding.context import TopicContext
 
 # An adoption adds to these settings. Only the topic stores them, because applying a declaration would undo that.
 COLUMN_LISTS = (*CARRYING_SETTINGS, config.UNPUBLISHED_COLUMNS)
@@ -75,7 +75,7 @@ class Draft:
         self._lake = lake = course.store.open_lake()
         self.request = request
         self.options = options
-        self.table = adoption.locate_table(lake._context, request.topic, options.table)
+        self.table = adoption.locate_table(lake, request.topic, options.table)
         self.trial_table = TableRef.of(lake.root, request.topic, target.DEFAULT_NAME)
         if options.trial and target.is_same(self.table, self.trial_table):
             raise InvalidRequest(
@@ -83,7 +83,7 @@ class Draft:
                 effect=NOTHING_WRITTEN,
                 fix="Choose another name for the topic.",
             )
-        self.topic = lake.topic(request.topic) if has_topic(lake, request.topic) else None
+        self.topic = lake.open_registered(request.topic) if has_topic(lake, request.topic) else None
         self.mode = resolve_mode(
             self.topic,
             self.table,
@@ -104,7 +104,7 @@ class Draft:
         self.section = self._add_to_existing(self.own_section)
 
     @property
-    def kept_topic(self) -> Topic | None:
+    def kept_topic(self) -> TopicContext | None:
         """The topic, if it has the table's rows already and stays."""
         return self.topic if self.mode.is_repeated else None
 
@@ -121,7 +121,7 @@ class Draft:
 
     def _collect_settings(self) -> dict[str, Any]:
         """Return the defaults, overridden by the topic's settings, the declared ones, and those that are given now."""
-        stored = self.kept_topic._context.settings if self.kept_topic else {}
+        stored = self.kept_topic.settings if self.kept_topic else {}
         declared = dict(flatten_table(self._course.store.existing.get("settings", {})))
         return {**self._course.store.read_defaults(), **stored, **declared, **self.request.settings}
 
@@ -201,10 +201,10 @@ class Draft:
         }
         return {name: entry for name, entry in section.items() if entry}
 
-    def _recall(self, topic: Topic) -> Section:
+    def _recall(self, topic: TopicContext) -> Section:
         """Return the source and the given settings of a topic that has adopted the table. Its types are settled."""
         request = self.request
-        require_same_choices(topic._context, request)
+        require_same_choices(topic, request)
         source = self._course.store.recall_source(request)
         if source is None:
             choices = replace(request.choices, order_by=",".join(topic.rule.columns) or NONE)

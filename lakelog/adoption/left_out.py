@@ -14,7 +14,7 @@ from lakelog.sources.protocol import Source
 from lakelog.sources.volatile import preview_columns, propose_columns, store_columns
 
 if TYPE_CHECKING:
-    from lakelog.api.topic import Topic
+    from lakelog.api.binding.context import TopicContext
 
 
 @dataclass
@@ -45,18 +45,18 @@ class LeftOut:
         found = preview_columns(existing.definition.spark, name, sources, existing.parse_types(), existing.order_by)
         self.columns = self.columns.add_proposals(found)
 
-    def settle(self, topic: Topic, sources: Sequence[Source] = (), *, dry_run: bool = False) -> None:
+    def settle(self, topic: TopicContext, sources: Sequence[Source] = (), *, dry_run: bool = False) -> None:
         """Add the request and the proposals for these sources to a topic's list, and store it."""
-        requested = self._add_request(IgnoredColumns.parse(topic._context.properties), topic.types)
+        requested = self._add_request(IgnoredColumns.parse(topic.properties), topic.types)
         self.columns = propose_columns(topic, sources, requested)
         if not dry_run:
             store_columns(topic, self.columns)
 
-    def complete(self, topic: Topic, sources: Sequence[Source]) -> None:
+    def complete(self, topic: TopicContext, sources: Sequence[Source]) -> None:
         """Finish the list of a new topic. It needs to know its table by now, for the defaults of the kept columns."""
         topic.refresh()
         # The search for the job's position has examined the sources, unless they need none.
-        is_examined = IgnoredColumns.parse(topic._context.properties).is_proposed
+        is_examined = IgnoredColumns.parse(topic.properties).is_proposed
         self.settle(topic, () if is_examined else sources)
 
     def describe(self) -> list[str]:

@@ -13,7 +13,7 @@ from lakelog.publishing import target
 from lakelog.publishing.adoption import locate_adopted
 
 if TYPE_CHECKING:
-    from lakelog.api.topic import Topic
+    from lakelog.api.binding.context import TopicContext
 
 
 class Mode(enum.Enum):
@@ -32,7 +32,9 @@ class Mode(enum.Enum):
         return self in (Mode.CONTINUE_TRIAL, Mode.SWITCH, Mode.SWITCHED)
 
 
-def resolve_mode(topic: Topic | None, table: TableRef, *, is_trial: bool, start_over: bool, way_back: str) -> Mode:
+def resolve_mode(
+    topic: TopicContext | None, table: TableRef, *, is_trial: bool, start_over: bool, way_back: str
+) -> Mode:
     """Return the mode. ``topic`` is None if it does not exist, and ``way_back`` says how a switch is undone.
 
     Raises:
@@ -41,7 +43,7 @@ def resolve_mode(topic: Topic | None, table: TableRef, *, is_trial: bool, start_
     new = Mode.START_TRIAL if is_trial else Mode.ADOPT
     if topic is None:
         return new
-    properties = topic._context.properties
+    properties = topic.properties
     is_switched = target.is_same(table, target.locate(topic.log))
     has_adopted = target.is_same(table, locate_adopted(topic.log, properties))
     if start_over:

@@ -21,11 +21,11 @@ from lakelog.setup.topic_setup import SetupRequest
 from lakelog.sources.locations import describe_source
 
 if TYPE_CHECKING:
-    from lakelog.api.base_lake import BaseLake
+    from lakelog.api.binding.lake_context import LakeContext
 
 
 def adopt_with_source(
-    lake: BaseLake,
+    lake: LakeContext,
     topic: str,
     source: object,
     choices: Choices,

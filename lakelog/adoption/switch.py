@@ -17,11 +17,13 @@ from lakelog.adoption.disagreement import UNCHANGED, build_error, describe_accep
 from lakelog.adoption.first_publish import publish_over, require_unchanged
 from lakelog.adoption.flagged_rows import restate_flagged
 from lakelog.adoption.reconciliation import reconcile
+from lakelog.api.binding.context import TopicContext
 from lakelog.api.operations import merge
 from lakelog.api.operations.appending.append import append_prepared, read_current_rows
 from lakelog.api.operations.appending.checklist import COPIED_ROW_CHECKS
 from lakelog.api.operations.publishing import publish_audited, require_audit
-from lakelog.api.topic import Topic
+from lakelog.api.operations.snapshots import take_snapshot
+from lakelog.api.operations.topics.configuration import configure_topic
 from lakelog.comparison.difference_report import advise_on_stamps, describe_ties, report_differences
 from lakelog.comparison.differences import Differences
 from lakelog.comparison.merge_history.review import require_applied
@@ -68,7 +70,7 @@ class Switched(NamedTuple):
 
 
 def preview(
-    topic: Topic, existing: ExistingTable, scope: Scope, explain: Explain, settings: Mapping[str, str]
+    topic: TopicContext, existing: ExistingTable, scope: Scope, explain: Explain, settings: Mapping[str, str]
 ) -> ComparedWithTable:
     """Compare the table with what the trial has loaded so far, as if it had these ``settings``. Writes nothing."""
     log = _plan_log(topic, settings)
@@ -77,8 +79,8 @@ def preview(
     return report_differences(log, verdict, [*warnings, *_count_deletes(verdict).announce()])
 
 
-def _judge(topic: Topic, log: TopicLog, existing: ExistingTable, scope: Scope, *, is_loaded: bool) -> Verdict:
-    properties = topic._context.properties
+def _judge(topic: TopicContext, log: TopicLog, existing: ExistingTable, scope: Scope, *, is_loaded: bool) -> Verdict:
+    properties = topic.properties
     return judge(
         log, properties, existing.table, version=existing.version, scope=scope, is_trial=True, is_loaded=is_loaded
     )
@@ -110,7 +112,7 @@ def _count_deletes(verdict: Verdict) -> _Deletes:
 
 
 def switch(
-    topic: Topic,
+    topic: TopicContext,
     existing: ExistingTable,
     *,
     load: Callable[[], object],
@@ -152,17 +154,17 @@ def switch(
             announce=announce,
             accept_differences=accept_differences,
         )
-        merge.merge_all(topic._context)
-        publish_over(_plan_log(topic, switched), table, read=existing.version, version=require_audit(topic._context))
+        merge.merge_all(topic)
+        publish_over(_plan_log(topic, switched), table, read=existing.version, version=require_audit(topic))
     _release_gained_columns(topic)
-    topic.configure(switched)
+    configure_topic(topic, switched)
     drop_trial_table(topic, table)
     if is_committed:
-        publish_audited(topic._context)
+        publish_audited(topic)
     return result
 
 
-def drop_trial_table(topic: Topic, adopted: TableRef, kind: Target = CURRENT) -> None:
+def drop_trial_table(topic: TopicContext, adopted: TableRef, kind: Target = CURRENT) -> None:
     """Drop the table beside the topic if the topic has published it. An erasure would no longer reach its rows."""
     spark = topic.spark
     trial = target.resolve(spark, topic.log.root, topic.name, "true", kind)
@@ -181,9 +183,9 @@ def drop_trial_table(topic: Topic, adopted: TableRef, kind: Target = CURRENT) ->
         warn(f"Delete the trial's table {trial} yourself. {error.problem}", subject=topic.name)
 
 
-def _plan_log(topic: Topic, settings: Mapping[str, str]) -> TopicLog:
+def _plan_log(topic: TopicContext, settings: Mapping[str, str]) -> TopicLog:
     """Return the topic's log as it will be with other settings."""
-    return replace(topic.log, config=TopicConfig({**topic._context.settings, **settings}, topic.lake_defaults()))
+    return replace(topic.log, config=TopicConfig({**topic.settings, **settings}, topic.lake_defaults()))
 
 
 def _list_own_columns(log: TopicLog, ignored: Collection[str]) -> list[str]:
@@ -193,7 +195,7 @@ def _list_own_columns(log: TopicLog, ignored: Collection[str]) -> list[str]:
     return [name for name in published if name.lower() in map(str.lower, listed)]
 
 
-def _follow_columns(topic: Topic, existing: ExistingTable) -> None:
+def _follow_columns(topic: TopicContext, existing: ExistingTable) -> None:
     """Give the topic the columns and the wider types that the table has gained during the trial."""
     stored: Any = frames.parse_type(topic.spark, existing.format_type(existing.values), what="value")
     before: Any = topic.types.value
@@ -211,20 +213,20 @@ def _follow_columns(topic: Topic, existing: ExistingTable) -> None:
         if added:
             gained = ",".join([*_list_gained_columns(topic), *added])
             table_properties.change(topic.spark, topic.bronze, {GAINED_COLUMNS: gained})
-        topic.configure(value=format_ddl(value))
+        configure_topic(topic, value=format_ddl(value))
     kept = topic.config.names(KEPT_COLUMNS)
     if unkept := [name for name in _list_gained_columns(topic) if name not in kept]:
-        topic.configure({KEPT_COLUMNS: ",".join([*kept, *unkept])})
+        configure_topic(topic, {KEPT_COLUMNS: ",".join([*kept, *unkept])})
 
 
-def _list_gained_columns(topic: Topic) -> list[str]:
-    return list(dict.fromkeys(filter(None, topic._context.properties.get(GAINED_COLUMNS, "").split(","))))
+def _list_gained_columns(topic: TopicContext) -> list[str]:
+    return list(dict.fromkeys(filter(None, topic.properties.get(GAINED_COLUMNS, "").split(","))))
 
 
-def _release_gained_columns(topic: Topic) -> None:
+def _release_gained_columns(topic: TopicContext) -> None:
     """Take the gained columns out of ``keep.columns``. The next load first puts back any that the sources lack."""
     gained = _list_gained_columns(topic)
-    takeover = Takeover.parse(topic._context.properties)
+    takeover = Takeover.parse(topic.properties)
     if gained and takeover is not None:
         replace(takeover, unsampled=takeover.sources).store(topic.log)
         kept = ",".join(name for name in topic.config.names(KEPT_COLUMNS) if name not in gained)
@@ -233,7 +235,7 @@ def _release_gained_columns(topic: Topic) -> None:
 
 
 def _keep_differences(
-    topic: Topic,
+    topic: TopicContext,
     existing: ExistingTable,
     *,
     confirm: Callable[[ComparedWithTable], bool],
@@ -243,7 +245,7 @@ def _keep_differences(
     accept_differences: bool,
 ) -> Switched:
     """Append the table's own columns, and the rows that the switch must not change."""
-    context = topic._context
+    context = topic
     end = context.prepare_write()
     log = context.log
     own_columns = _list_own_columns(log, scope.ignored)
@@ -284,7 +286,7 @@ def _keep_differences(
     has_copies = _keep_flagged_rows(topic, existing, records, found) or bool(reconciled.keys)
     if has_copies:
         # The trial's snapshots lack what the table keeps, so none of them may be the newest.
-        topic.snapshot(note=f"switch to {existing.table}")
+        take_snapshot(topic, note=f"switch to {existing.table}")
     corrected = compared.mistakes if corrects else 0
     kept = verdict.count(is_kept)
     changed = verdict.count(lambda group: not is_kept(group))
@@ -322,18 +324,18 @@ def _keep_differences(
     return Switched(corrected, kept, changed - corrected, compared, notes)
 
 
-def _append_copies(topic: Topic, existing: ExistingTable, records: DataFrame, end: LogEnd) -> None:
+def _append_copies(topic: TopicContext, existing: ExistingTable, records: DataFrame, end: LogEnd) -> None:
     """Append records with the table's own rows, which pass no quality rule and need no completion."""
     require_unchanged(topic.log, existing.table, existing.version)
     options = AppendOptions(token=SWITCH_LOAD_PREFIX + uuid.uuid4().hex, as_of=end)
-    append_prepared(topic._context, records, FileOptions(), options, checks=COPIED_ROW_CHECKS)
+    append_prepared(topic, records, FileOptions(), options, checks=COPIED_ROW_CHECKS)
 
 
-def _keep_flagged_rows(topic: Topic, existing: ExistingTable, records: DataFrame, found: Differences) -> bool:
+def _keep_flagged_rows(topic: TopicContext, existing: ExistingTable, records: DataFrame, found: Differences) -> bool:
     """Append the flagged rows that the topic would show differently. Return whether there are any."""
     if existing.flag is None:
         return False
-    context = topic._context
+    context = topic
     end = context.prepare_write()
     log = context.log
     with tables.translate_errors(log.name):

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import datetime
 import os
-import time
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from contextlib import contextmanager
 from functools import partial
@@ -12,36 +11,27 @@ from typing import TYPE_CHECKING, Any
 
 from lakelog.api.binding.context import ContextAttribute
 from lakelog.api.binding.decorator import operation
-from lakelog.api.binding.lake_context import LakeContext
+from lakelog.api.binding.lake_context import LakeContext, system_clock
 from lakelog.api.operations import adoption
 from lakelog.api.operations.queries import sql
 from lakelog.api.operations.recovery import lake_snapshots
 from lakelog.api.operations.repair.lake import repair_by_name
 from lakelog.api.operations.repair.plan import RepairPlan
 from lakelog.api.operations.topics import copying, lake_settings, lifecycle
+from lakelog.api.topic import Topic
 from lakelog.errors import InvalidRequest
 from lakelog.model.arguments import validate_settings
 from lakelog.model.display import render_html_table
-from lakelog.model.names import check_root, get_scheme, resolve_root
+from lakelog.model.names import get_scheme
 from lakelog.model.ordering import add_order_by
 from lakelog.model.point_in_time import At
 from lakelog.model.results import Adopted, Repaired, Restored, ResultList, Snapshot, TopicDeleted
 from lakelog.model.snapshot_id import Keep
 from lakelog.recovery.restore.plan import TRUNCATE
 from lakelog.snapshots import time_travel
-from lakelog.storage.deltars.stores import require_native
-from lakelog.storage.versions import require_supported_client, require_supported_spark
-from lakelog.storage.workarounds.query_errors import hide_own_query_errors
 
 if TYPE_CHECKING:
     from pyspark.sql import DataFrame, SparkSession
-
-    from lakelog.api.topic import Topic
-
-
-def system_clock() -> int:
-    """Return the current time in epoch milliseconds."""
-    return time.time_ns() // 1_000_000
 
 
 class BaseLake:
@@ -66,15 +56,7 @@ class BaseLake:
         location = os.path.join(os.curdir, os.fspath(location)) if isinstance(location, os.PathLike) else location
         if not isinstance(location, str) or isinstance(session, (str, os.PathLike)):
             raise InvalidRequest("Invalid arguments. Use Lake(spark, root), or Lake(root) to read without Spark.")
-        check_root(location)
-        location = resolve_root(location).rstrip("/") or "/"
-        if session is None:
-            require_native(location)
-        else:
-            require_supported_spark(str(getattr(session, "version", "")))
-            require_supported_client()
-            hide_own_query_errors()
-        self._context = LakeContext(session, location, clock)
+        self._context = LakeContext.open(session, location, clock=clock)
 
     def __repr__(self) -> str:
         return f"<Lake {self.root}>"
@@ -82,7 +64,7 @@ class BaseLake:
     def _repr_html_(self) -> str:
         columns = ["topic", "key", "value", "partitions", "rule"]
         topics = self._context.open_all(self._context.open_topic) if self.is_lake() else []
-        descriptions = [topic.describe() for topic in topics]
+        descriptions = [Topic(topic).describe() for topic in topics]
         return render_html_table(
             columns, [[info.topic, info.key, info.value, str(info.partitions), info.rule] for info in descriptions]
         )
@@ -128,7 +110,7 @@ class BaseLake:
             TopicNotFound: The topic does not exist. The message lists the existing topics.
             Damaged: The topic is registered, but its log cannot be read.
         """
-        return self._context.open_registered(name)
+        return Topic(self._context.open_registered(name))
 
     @operation
     def create_topic(
@@ -176,7 +158,7 @@ class BaseLake:
             orders = lake.create_topic("orders", key="order_id BIGINT", value="status STRING", partitions=4)
         """
         self._context.require_session("create_topic")
-        return lifecycle.create_topic(
+        context = lifecycle.create_topic(
             self._context,
             name,
             key=key,
@@ -187,6 +169,7 @@ class BaseLake:
             key_columns=key_columns,
             decode=decode,
         )
+        return Topic(context)
 
     @operation
     def adopt(
@@ -267,7 +250,7 @@ class BaseLake:
             clients = lake.copy_topic("customers", "clients", select="id, name AS full_name", partitions=8)
         """
         self._context.require_session("copy_topic")
-        return copying.copy_topic(
+        context = copying.copy_topic(
             self._context,
             old,
             new,
@@ -278,6 +261,7 @@ class BaseLake:
             config=settings,
             take_published=take_published,
         )
+        return Topic(context)
 
     @operation
     def import_topic(self, directory: str | os.PathLike[str], *, name: str | None = None) -> Topic:
@@ -312,7 +296,7 @@ class BaseLake:
             copy = lake.import_topic("./exports/orders", name="orders_copy")
         """
         self._context.require_session("import_topic")
-        return lifecycle.import_topic(self._context, directory, name=name)
+        return Topic(lifecycle.import_topic(self._context, directory, name=name))
 
     @operation
     def delete_topic(self, name: str, *, dry_run: bool = False) -> TopicDeleted:

@@ -13,6 +13,7 @@ from dataclasses import replace
 from functools import partial
 from typing import TYPE_CHECKING, Any, cast
 
+from lakelog.api.binding.access import get_context
 from lakelog.api.operations.appending.append import append_prepared, create_append_gate
 from lakelog.api.operations.inspection import list_snapshot_positions
 from lakelog.api.topic import Topic
@@ -59,7 +60,7 @@ class CommitLog:
         # A topic recreated under the same name may end at the same offset.
         self._uuid: str | None = None
         self._in_flight = threading.Lock()
-        self._writer = topic._native.writer if topic._context.session is None else None
+        self._writer = topic._native.writer if get_context(topic).session is None else None
 
     def bootstrap(self) -> DataFrame:
         """Read the entire partition and move the position to its end.
@@ -128,7 +129,7 @@ class CommitLog:
 
     def _place(self, record: Mapping[str, Any]) -> dict[str, Any]:
         """Add the partition to a key/value record or to a row of flat columns."""
-        types = self.topic._context.types
+        types = get_context(self.topic).types
         renames = match_names(list(map(str, record)), ["key", "value", *list_known_names(types, flat=True)])
         is_flat = is_flat_record({renames.get(name, name): item for name, item in record.items()}, types)
         return {**record, "_partition" if is_flat else "partition": self.partition}
@@ -138,7 +139,7 @@ class CommitLog:
         options = AppendOptions({self.partition: position}, epoch=self.epoch)
         if self._writer is not None:
             return self._writer.append(placed, options, self._require_usable)
-        context = self.topic._context
+        context = get_context(self.topic)
         with own_session.run_operation(context.session):
             context.prepare_write()
             self._require_usable(context.log)
@@ -163,7 +164,7 @@ class CommitLog:
             with self._writer.current_view() as view:
                 end = view.end
                 since = self._rewind(Position(end.ends(), end.epoch, view.log.uuid), self.position)
-                snapshots = partial(list_snapshot_positions, self.topic._context)
+                snapshots = partial(list_snapshot_positions, get_context(self.topic))
                 validate_position.require_valid(view.log, end, since, snapshots)
                 rows = view.read_range(self.partition, self.position, end.tails[self.partition].end)
             self.position = end.tails[self.partition].end

@@ -11,6 +11,7 @@ from functools import partial, wraps
 from typing import TYPE_CHECKING, Any, cast, overload
 
 from lakelog.api.binding import spark_backend
+from lakelog.api.binding.access import get_context
 from lakelog.api.binding.context import ContextAttribute, TopicContext
 from lakelog.api.binding.decorator import operation
 from lakelog.api.binding.discovery import Discoverable
@@ -37,7 +38,7 @@ from lakelog.api.operations.repair.plan import RepairPlan
 from lakelog.api.operations.repair.stages import repair_topic
 from lakelog.api.operations.topics import configuration, reloading
 from lakelog.compaction.roll import roll
-from lakelog.errors import InvalidRequest, build_needs_spark_error
+from lakelog.errors import InvalidRequest
 from lakelog.ingest.identity import InputIdentity
 from lakelog.ingest.inputs.opening import FileOptions
 from lakelog.ingest.options import select_file_options
@@ -102,7 +103,7 @@ from lakelog.quality.requeue import Correction
 from lakelog.quality.selection import Fix, Selection
 from lakelog.recovery.restore.plan import KEEP, TRUNCATE
 from lakelog.recovery.restore.removed_inputs import find_lost_files
-from lakelog.snapshots import change_feed, time_travel, timeline
+from lakelog.snapshots import change_feed, time_travel
 from lakelog.snapshots.time_travel import Point
 from lakelog.storage import own_session
 
@@ -125,7 +126,7 @@ def _spark_operation[Method: Callable[..., Any]](method: Method) -> Method:
 
     @wraps(method)
     def call(self: Topic, *arguments: Any, **options: Any) -> Any:
-        self._require_session(method.__name__)
+        self._context.require_session(method.__name__)
         return method(self, *arguments, **options)
 
     return operation(cast("Method", call))
@@ -157,27 +158,19 @@ class Topic(Discoverable):
         Compact and remove data: clean, roll, maintain, truncate, delete_records, erase
     """
 
-    _INTERNAL = ("clock", "lake_defaults", "log", "read_views", "require_sound", "require_whole", "require_whole_for")
+    _INTERNAL = ("clock", "log")
 
     root = ContextAttribute[str]()
     name = ContextAttribute[str]()
     clock = ContextAttribute[Callable[[], int]]()
-    lake_defaults = ContextAttribute[Callable[[], Mapping[str, str]]]()
     bronze = ContextAttribute[TableRef]()
     silver = ContextAttribute[TableRef]()
     partitions = ContextAttribute[int]()
     config = ContextAttribute[TopicConfig]()
     rule = ContextAttribute[OrderingRule]()
 
-    def __init__(
-        self,
-        spark: SparkSession | None,
-        root: str,
-        name: str,
-        clock: Callable[[], int],
-        lake_defaults: Callable[[], Mapping[str, str]],
-    ) -> None:
-        self._context = TopicContext(spark, root, name, clock, lake_defaults)
+    def __init__(self, context: TopicContext) -> None:
+        self._context = context
         self._native = NativeBackend(self._context)
 
     @property
@@ -186,14 +179,10 @@ class Topic(Discoverable):
             return self._native
         return spark_backend.SparkBackend(self._context)
 
-    def _require_session(self, method: str) -> None:
-        if self._context.session is None:
-            raise build_needs_spark_error(f"topic.{method}", self.root)
-
     @property
     def spark(self) -> SparkSession:
         """The Spark session."""
-        self._require_session("spark")
+        self._context.require_session("spark")
         return self._context.spark
 
     @spark.setter
@@ -201,7 +190,7 @@ class Topic(Discoverable):
         self._context.user_session = session
 
     def __eq__(self, other: object) -> bool:
-        return self._context == other._context if isinstance(other, Topic) else NotImplemented
+        return self._context == get_context(other) if isinstance(other, Topic) else NotImplemented
 
     def __repr__(self) -> str:
         return f"<Topic {self.name}: {', '.join(f'{name} {fact}' for name, fact in self._summarize().items())}>"
@@ -326,11 +315,6 @@ class Topic(Discoverable):
             >>> orders.configure({"delete.retention.ms": 3_600_000})
         """
         return configuration.configure_topic(self._context, settings, value=value)
-
-    @_spark_operation
-    def require_whole_for(self, lake_defaults: Mapping[str, str]) -> None:
-        """Check that the topic can work under new lake-wide defaults."""
-        configuration.validate_lake_defaults(self._context, lake_defaults)
 
     # ---- writing ----
 
@@ -461,7 +445,7 @@ class Topic(Discoverable):
         if self._context.session is None:
             for name, value in (file_options | mapping_options).items():
                 if value is not False and value is not None:
-                    self._require_session(f"append with {name}=")
+                    self._context.require_session(f"append with {name}=")
             return self._native.writer.append(source, AppendOptions(expected_offset, token, epoch, problems))
         mapping = RowMapping.of(**mapping_options)
         if token is None and expected_offset is None:
@@ -524,7 +508,7 @@ class Topic(Discoverable):
             self._context,
             source,
             FileOptions.of(**file_options),
-            mapping,
+            mapping=mapping,
             confirm=confirm,
             dry_run=dry_run,
             token=token,
@@ -890,21 +874,6 @@ class Topic(Discoverable):
         """
         spark_backend.register_views(self._context, at)
 
-    @operation
-    def require_sound(self) -> None:
-        """Raise `Damaged` if the latest table was changed outside lakelog."""
-        self._backend.require_sound()
-
-    @operation
-    def require_whole(self) -> None:
-        """Raise `Damaged` if the topic's tables disagree or have lost a file. Needs no Spark session."""
-        self._native.require_whole()
-
-    @operation
-    def read_views(self, names: Sequence[str], at: Any = None) -> dict[str, Any]:
-        """Return the named SQL views as `Rows`. Reads through delta-rs."""
-        return self._native.read_views(names, at)
-
     # ---- reading the log ----
 
     @operation
@@ -982,7 +951,7 @@ class Topic(Discoverable):
         Cost: polling an unchanged log reads no record, and starts at most one small Spark job.
         """
         if since is not None or max_records is not None:
-            self._require_session("read from a position (since=)")
+            self._context.require_session("read from a position (since=)")
         if since is not None:
             if (partition, offset, limit) != (None, None, None):
                 raise InvalidRequest(
@@ -1222,9 +1191,7 @@ class Topic(Discoverable):
 
         Cost: the histories of the latest and the published table, and one read of the log's control rows.
         """
-        validate_int("limit", limit, least=1)
-        self.refresh()
-        return timeline.list_versions(self.log, limit)
+        return inspection.list_versions(self._context, limit)
 
     @operation
     def loads(self, *, limit: int | None = None) -> list[Load]:

@@ -25,12 +25,11 @@ from lakelog.storage import moving, own_session, table_properties
 from lakelog.storage.lock import table_lock
 
 if TYPE_CHECKING:
-    from lakelog.api.base_lake import BaseLake
     from lakelog.project.settings import Settings
 
 
 def backfill_topic(
-    base: BaseLake,
+    base: LakeContext,
     settings: Settings,
     name: str,
     options: BackfillOptions,
@@ -73,7 +72,7 @@ def backfill_topic(
         )
 
 
-def complete_switch(base: BaseLake, name: str) -> None:
+def complete_switch(base: LakeContext, name: str) -> None:
     """Complete a topic's interrupted switch, if it has one, so that the topic can be opened again."""
     lake = LakeContext(base.spark, base.root, base.clock)
     if lake.is_lake() and side_topics.read_state(lake.table, name).switch is not None:

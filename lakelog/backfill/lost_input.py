@@ -25,7 +25,6 @@ from lakelog.sources.table.lineage import build_reads_property
 
 if TYPE_CHECKING:
     from lakelog.api.binding.context import TopicContext
-    from lakelog.api.topic import Topic
     from lakelog.sources.protocol import Source
 
 # The number of files that a message names.
@@ -42,7 +41,7 @@ class LostInput:
         overwritten: The earlier deliveries under a name that a later file has taken.
     """
 
-    def __init__(self, topic: Topic, context: TopicContext, end: LogEnd, sources: Sequence[Source]) -> None:
+    def __init__(self, topic: TopicContext, context: TopicContext, end: LogEnd, sources: Sequence[Source]) -> None:
         self._topic = topic
         self.context = context
         self.end = end

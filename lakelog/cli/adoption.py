@@ -9,6 +9,7 @@ from typing import TYPE_CHECKING, Annotated, Any
 
 import typer
 
+from lakelog.api.binding.access import get_context
 from lakelog.cli import setup
 from lakelog.cli.console import output
 from lakelog.cli.console.context import CommandContext, TopicArgument, register_command
@@ -135,7 +136,7 @@ def adopt(
         config = parse(settings)
         lake = call.lake(creating=True, files=[table])
         if history:
-            config = {**parse(choose_for_history(lake._context.table.defaults())), **config}
+            config = {**parse(choose_for_history(get_context(lake).table.defaults())), **config}
         with show_progress(f"{topic}: adopting {table}", lake.spark):
             result = lake.adopt(
                 topic,

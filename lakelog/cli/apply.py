@@ -6,6 +6,7 @@ from typing import TYPE_CHECKING, Annotated
 
 import typer
 
+from lakelog.api.binding.access import get_context
 from lakelog.cli.console import output
 from lakelog.cli.console.context import CommandContext, register_command
 from lakelog.errors import LakelogError
@@ -41,7 +42,7 @@ def apply(
     from lakelog.run.databases import apply_settings
 
     try:
-        result = apply_settings(lake, settings, topic, dry_run=flags.dry_run)
+        result = apply_settings(get_context(lake), settings, topic, dry_run=flags.dry_run)
     except LakelogError as error:
         if not error.results:
             raise

@@ -7,6 +7,7 @@ from typing import Annotated
 
 import typer
 
+from lakelog.api.binding.access import get_context
 from lakelog.cli.apply import print_applied
 from lakelog.cli.console import output
 from lakelog.cli.console.context import CommandContext, OptionalTopic, register_command
@@ -89,7 +90,7 @@ def replicate(
     if dry_run:
         if not call.json:
             output.print_line(f"would add to {draft.file}:\n{draft.addition}" if draft.addition else f"{draft.file}:")
-        return call.print_result(apply_settings(lake, settings, None, dry_run=True), print_applied)
+        return call.print_result(apply_settings(get_context(lake), settings, None, dry_run=True), print_applied)
     assert database.connection is not None
     # A wrong URL or password must not end up in the file.
     list_tables(lake.spark, database.connection)
@@ -98,7 +99,7 @@ def replicate(
         output.print_message(f"Added [databases.{name}] to {draft.file}.")
     caller = TerminalCaller(call, quiet=False)
     with caller.follow_topics():
-        result = start_run(lambda: settings, RunOptions(root=lake.root, database=name), caller, lake=lake)
+        result = start_run(lambda: settings, RunOptions(root=lake.root, database=name), caller, lake=get_context(lake))
     runs = list_runs(result)
     report_run(call, result, runs)
     published = next((run.published["table"] for run in runs if run.published), None)

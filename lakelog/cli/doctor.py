@@ -13,6 +13,8 @@ from importlib import metadata
 from pathlib import Path
 from typing import TYPE_CHECKING
 
+from lakelog.api.binding.access import get_context
+from lakelog.api.operations.recovery.integrity import require_whole
 from lakelog.cli.console import output
 from lakelog.cli.console import root as lake_root
 from lakelog.errors import UNSUPPORTED_FEATURE, LakelogError, NotReady
@@ -319,8 +321,8 @@ def check_topics(settings: Settings) -> Iterator[Check]:
         try:
             with hints_for_topic(name):
                 damage.require_undamaged(damage.find_damage(None, opened.root, name).values())
-                topic = opened.topic(name)
-                topic.require_whole()
+                topic = get_context(opened.topic(name))
+                require_whole(topic)
                 for aimed, published in list_published(topic.log):
                     read_published_state(aimed, published)
         except LakelogError as error:

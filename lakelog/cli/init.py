@@ -99,7 +99,7 @@ def init(
     )
     plan = setup.set_up(call, draft, request, Replacement if start_over else Initialization)
     backfilled = plan.course.result if isinstance(plan.course, Replacement) else None
-    log = None if dry_run else plan.course.store.open_lake().topic(topic).log
+    log = None if dry_run else plan.course.store.open_lake().open_registered(topic).log
     table = None if log is None else target.locate(log)
     view = None if log is None else find_reader_view(log)
     preview = preview_plan(plan)

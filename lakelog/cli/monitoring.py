@@ -8,6 +8,7 @@ from typing import TYPE_CHECKING, Annotated, Any
 
 import typer
 
+from lakelog.api.binding.access import get_context
 from lakelog.cli.console import output, reports
 from lakelog.cli.console.context import CommandContext, Engine, TopicsOrAll, register_command
 from lakelog.cli.console.status import TopicFailure, describe_state, print_status, read_each_topic
@@ -57,7 +58,7 @@ def status(
         return result
 
     statuses = read_each_topic(lake, topic or (), read_status, engine)
-    freshness = read_freshness(lake, opened, call.settings().sources)
+    freshness = read_freshness(get_context(lake), [get_context(item) for item in opened], call.settings().sources)
     if html is not None:
         _write_page(lake, statuses, freshness, html)
     if call.json:

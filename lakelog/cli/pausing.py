@@ -7,6 +7,7 @@ from typing import TYPE_CHECKING
 
 import typer
 
+from lakelog.api.binding.access import get_context
 from lakelog.cli.console import output
 from lakelog.cli.console.context import CommandContext, register_command
 from lakelog.cli.console.topic_list import All, Topics, run_on_topics
@@ -57,6 +58,8 @@ def offer_pause(call: CommandContext, lake: BaseLake, names: Sequence[str]) -> b
 
     if not call.will_prompt:
         return False
-    running = [topic.name for topic in map(lake.topic, names) if not topic._context.pause and list_sources(topic.log)]
+    running = [
+        topic.name for topic in map(lake.topic, names) if not get_context(topic).pause and list_sources(topic.log)
+    ]
     question = f"Pause {', '.join(running)} first, so that no run loads the same input again?"
     return bool(running) and typer.confirm(question, True, err=True)

@@ -203,7 +203,7 @@ def _translate_query_errors(engine: str) -> Iterator[None]:
 
 
 def _check_at(at: str | None) -> None:
-    from lakelog.api.base_lake import system_clock
+    from lakelog.api.binding.lake_context import system_clock
 
     if not is_snapshot_reference(at) and parse_published_version(at) is None:
         try:

@@ -8,6 +8,7 @@ from typing import TYPE_CHECKING, Annotated
 
 import typer
 
+from lakelog.api.binding.access import get_context
 from lakelog.cli.console import output, reports
 from lakelog.cli.console.context import CommandContext, Inputs, OptionalTopic, register_command
 from lakelog.cli.console.progress import show_progress
@@ -38,12 +39,12 @@ def append_from(call: CommandContext, topic: str, locations: Sequence[str], inpu
     sources = select_sources(settings, topic, locations, inputs)
     lake = call.lake([topic], writing=True, sources=sources)
     opened = lake.topic(topic)
-    for warning in require_applied(settings, opened._context, lambda: lake):
+    for warning in require_applied(settings, get_context(opened), lambda: get_context(lake)):
         output.print_message(f"Warning: {warning}")
     with show_progress(
         f"{topic}: appending from {format_count(len(sources), 'source')}", lake.spark, of="files"
     ) as on_progress:
-        done = append_unless_paused(opened, sources, on_progress=on_progress)
+        done = append_unless_paused(get_context(opened), sources, on_progress=on_progress)
     if call.json:
         return output.print_json({"topic": topic, "sources": [one.to_dict() for one in done]})
     for one in done:

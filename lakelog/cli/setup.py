@@ -10,6 +10,7 @@ from typing import TYPE_CHECKING, Annotated, Any
 
 import typer
 
+from lakelog.api.binding.access import get_context
 from lakelog.cli.console import output
 from lakelog.cli.console.context import CommandContext, Inputs
 from lakelog.cli.console.input import parse_settings
@@ -111,7 +112,7 @@ def set_up(
     source = request.source
     settings = draft.settings.with_sources([source, *draft.settings.sources.get(request.topic, ())])
     settings = settings.with_locations(tables)
-    open_lake = functools.cache(lambda: call.start_spark(settings))
+    open_lake = functools.cache(lambda: get_context(call.start_spark(settings)))
     sampler = source.create_sampler(request.topic, lambda: open_lake().spark)
     # Spark resolves a path against its default file system.
     has_file_system = has_launcher() or "spark.hadoop.fs.defaultFS" in settings.spark

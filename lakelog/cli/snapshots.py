@@ -6,6 +6,7 @@ from typing import Annotated, Any
 
 import typer
 
+from lakelog.api.binding.access import get_context
 from lakelog.cli.console import output, reports, rows
 from lakelog.cli.console.context import (
     CommandContext,
@@ -60,7 +61,7 @@ def create(
     with output.show_spinner("taking a snapshot"):
         if topic is None:
             results = lake_snapshots.snapshot_lake(
-                lake._context,
+                get_context(lake),
                 str(flags.name),
                 keep=flags.keep,
                 note=flags.note,
@@ -214,7 +215,7 @@ def restore(
             with output.show_spinner("comparing" if dry else "restoring"):
                 if topic is not None:
                     return [lake.topic(topic).restore(point, **options)]
-                return lake_snapshots.restore_lake(lake._context, point, on_skip=skipped.__setitem__, **options)
+                return lake_snapshots.restore_lake(get_context(lake), point, on_skip=skipped.__setitem__, **options)
         finally:
             _print_skipped(skipped)
 

@@ -10,6 +10,8 @@ from typing import Annotated
 
 import typer
 
+from lakelog.api.binding.access import get_context
+from lakelog.api.operations.inspection import describe_topic
 from lakelog.cli.console import output
 from lakelog.cli.console.context import CommandContext, Engine, Inputs, TopicArgument, register_command
 from lakelog.cli.console.input import parse_settings, require_files, resolve_files
@@ -158,7 +160,7 @@ def configure(
     if not changes and value is None:
         raise InvalidRequest("Nothing to configure: give NAME=VALUE, --unset NAME or --value TYPE.")
     changed = configure_topic(
-        call.settings(), topic, changes, value, lambda: call.lake([topic], writing=True).topic(topic)
+        call.settings(), topic, changes, value, lambda: get_context(call.lake([topic], writing=True).topic(topic))
     )
     shown = changed.config if call.json else [entry for entry in changed.config if entry["name"] in changes]
     call.print_result(replace(changed, config=shown), output.print_topic_description)
@@ -206,10 +208,12 @@ def copy(
     )
     with omit_setting_warnings():
         if take_published:
-            copied = hand_over_section(call.settings(), lake.topic(topic), new, make_copy)
+            copied = hand_over_section(
+                call.settings(), get_context(lake.topic(topic)), new, lambda: get_context(make_copy())
+            )
         else:
-            copied = make_copy()
-    call.print_result(copied.describe(), lambda result: output.print_topic_created(result, f"copied {topic} to"))
+            copied = get_context(make_copy())
+    call.print_result(describe_topic(copied), lambda result: output.print_topic_created(result, f"copied {topic} to"))
 
 
 @register_command(topics, example="lakelog topic delete orders --yes")
@@ -262,7 +266,7 @@ def upgrade_lake(
     from lakelog.project.upgrade import upgrade_project
 
     lake = call.open_for_reading() if dry_run else call.lake(writing=True)
-    call.print_result(upgrade_project(lake._context, call.settings(), dry_run=dry_run), output.print_upgraded)
+    call.print_result(upgrade_project(get_context(lake), call.settings(), dry_run=dry_run), output.print_upgraded)
 
 
 def _quote(declaration: str) -> str:

@@ -12,6 +12,7 @@ from collections.abc import Mapping, Sequence
 from typing import TYPE_CHECKING, Any
 
 from lakelog.api.base_lake import BaseLake
+from lakelog.api.binding.access import get_context
 from lakelog.api.binding.decorator import operation
 from lakelog.api.binding.warning_log import log_warnings
 from lakelog.errors import NOTHING_WRITTEN, InvalidRequest
@@ -162,7 +163,7 @@ class Lake(BaseLake):
             history=history,
         )
         return init_topic(
-            self,
+            get_context(self),
             topic,
             location=parse_location(source),
             choices=Choices(
@@ -317,7 +318,7 @@ class Lake(BaseLake):
             accept_differences=accept_differences,
         )
         return adopt_with_source(
-            self,
+            get_context(self),
             name,
             source,
             choices,

@@ -9,6 +9,7 @@ from collections.abc import Mapping
 from typing import Any
 
 from lakelog.api.base_lake import BaseLake
+from lakelog.api.binding.access import get_context
 from lakelog.errors import InvalidConfig, LakelogError, extend_message
 from lakelog.job.commands.compare import compare_topics
 from lakelog.job.commands.flags import BackfillFlags as BackfillFlags
@@ -59,7 +60,7 @@ def run(lake: BaseLake, config: Config, options: RunOptions, *, stop: threading.
     _reject_topic_as_config(lake, config)
     caller = _PythonCaller(stop)
     with hints_for_config(is_file=not isinstance(config, Mapping)):
-        result = start_run(lambda: _load(lake, config), options, caller, lake=lake)
+        result = start_run(lambda: _load(lake, config), options, caller, lake=get_context(lake))
     if result.error is None:
         return list_runs(result)
     error, original = caller.failures[result.error["error"]]
@@ -73,12 +74,12 @@ def run(lake: BaseLake, config: Config, options: RunOptions, *, stop: threading.
 
 def apply(lake: BaseLake, config: Config, *, dry_run: bool) -> Applied:
     """Create or update the declared topics."""
-    return apply_settings(lake, _load(lake, config), None, dry_run=dry_run)
+    return apply_settings(get_context(lake), _load(lake, config), None, dry_run=dry_run)
 
 
 def upgrade(lake: BaseLake, config: Config, *, dry_run: bool) -> Upgraded:
     """Upgrade the lake, and list the changed rules of the declared sources."""
-    return upgrade_project(lake._context, _load(lake, config), dry_run=dry_run)
+    return upgrade_project(get_context(lake), _load(lake, config), dry_run=dry_run)
 
 
 def backfill(lake: BaseLake, config: Config, topic: str, flags: BackfillFlags) -> Backfilled:
@@ -110,7 +111,7 @@ def _reject_topic_as_config(lake: BaseLake, config: Config) -> None:
 def _load(lake: BaseLake, config: object) -> Settings:
     """Read a configuration, and tell the lake of its sources."""
     settings = _parse(lake, config)
-    lake._context.declared_sources.update(settings.sources)
+    get_context(lake).declared_sources.update(settings.sources)
     return settings
 
 

@@ -23,8 +23,8 @@ from lakelog.model.type_text import is_widening, list_leaves, parse_leaves
 from lakelog.publishing import target
 
 if TYPE_CHECKING:
-    from lakelog.api.base_lake import BaseLake
     from lakelog.api.binding.context import TopicContext
+    from lakelog.api.binding.lake_context import LakeContext
     from lakelog.project.settings import Settings
 
 # The starts of the settings that only decide when and how cheaply work is done. A difference in any other stops a load.
@@ -45,7 +45,7 @@ TUNING = (
 )
 
 
-def require_applied(settings: Settings, context: TopicContext, start_spark: Callable[[], BaseLake]) -> list[str]:
+def require_applied(settings: Settings, context: TopicContext, start_spark: Callable[[], LakeContext]) -> list[str]:
     """Check a topic against its declaration, and return a warning if only its tuning differs.
 
     Spark starts only to find out whether other types or another order can be applied in place.
@@ -131,7 +131,7 @@ def _build_config(context: TopicContext, declared: TopicDeclaration) -> TopicCon
     return TopicConfig({**context.settings, **config.parse(declared.settings)}, context.lake_defaults())
 
 
-def _compare_on_spark(settings: Settings, name: str, lake: BaseLake) -> list[str]:
+def _compare_on_spark(settings: Settings, name: str, lake: LakeContext) -> list[str]:
     """Describe a value type that ``apply`` would change, or raise the error of a change that it cannot make."""
     from lakelog.api.operations.topics.declarations import plan_declarations
 

@@ -21,14 +21,14 @@ from lakelog.sources.protocol import Source
 from lakelog.storage import own_session, table_properties
 
 if TYPE_CHECKING:
-    from lakelog.api.base_lake import BaseLake
+    from lakelog.api.binding.lake_context import LakeContext
 
 
-def note_stale_rows(lake: BaseLake, settings: Settings, change: TopicChange) -> TopicChange:
+def note_stale_rows(lake: LakeContext, settings: Settings, change: TopicChange) -> TopicChange:
     """Add the mappings and transforms that have changed since a topic's rows were loaded."""
     if change.action in (CREATE, INVALID) or not settings.sources.get(change.topic):
         return change
-    context = lake.topic(change.topic)._context
+    context = lake.open_registered(change.topic)
     sources = keep_identities(context, settings.sources[change.topic])
     stale = [item.describe() for item in loaded_with.list_changes(context, sources)]
     if not stale:
@@ -38,7 +38,7 @@ def note_stale_rows(lake: BaseLake, settings: Settings, change: TopicChange) -> 
     return replace(change, backfill=[*change.backfill, *stale], warnings=warnings)
 
 
-def complete_plan(lake: BaseLake, settings: Settings, changes: Sequence[TopicChange]) -> list[TopicChange]:
+def complete_plan(lake: LakeContext, settings: Settings, changes: Sequence[TopicChange]) -> list[TopicChange]:
     """Try the sources of each topic against its new definition. Writes nothing."""
     changing = {change.topic for change in changes if change.action != NONE}
     planned = []
@@ -52,20 +52,20 @@ def complete_plan(lake: BaseLake, settings: Settings, changes: Sequence[TopicCha
     return planned
 
 
-def _try_sources(lake: BaseLake, settings: Settings, change: TopicChange, changing: set[str]) -> TopicChange:
+def _try_sources(lake: LakeContext, settings: Settings, change: TopicChange, changing: set[str]) -> TopicChange:
     name = change.topic
     errors = list(change.errors)
     warnings = list(change.warnings)
     try:
         if name in settings.foreign:
             raise settings.foreign[name]
-        require_upstream(settings, name, lambda upstream: lake.topic(upstream)._context)
+        require_upstream(settings, name, lambda upstream: lake.open_registered(upstream))
     except LakelogError as error:
         return replace(change, errors=[*errors, str(error)])
     # A backfill starts from nothing, like a new topic.
-    topic = None if change.action in (CREATE, BACKFILL) else lake.topic(name)
+    topic = None if change.action in (CREATE, BACKFILL) else lake.open_registered(name)
     log = describe_planned_log(lake, name, settings.topics[name], change.action)
-    sources = settings.sources[name] if topic is None else keep_identities(topic._context, settings.sources[name])
+    sources = settings.sources[name] if topic is None else keep_identities(topic, settings.sources[name])
     for source in sources:
         try:
             rehearsal.check_code(lake.spark, source)
@@ -90,12 +90,12 @@ def _list_read(settings: Settings, name: str, source: Source) -> list[str]:
     return names
 
 
-def _awaits(lake: BaseLake, name: str, changing: set[str]) -> bool:
+def _awaits(lake: LakeContext, name: str, changing: set[str]) -> bool:
     """Return whether a topic's published table does not yet look as it will."""
     if name in changing:
         return True
     try:
-        table = target.locate(lake.topic(name).log)
+        table = target.locate(lake.open_registered(name).log)
     except TopicNotFound:
         return True
     return table is not None and table_properties.read(lake.spark, table) is None

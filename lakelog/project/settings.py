@@ -48,6 +48,7 @@ from dataclasses import dataclass, field, replace
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
+from lakelog.api.binding.access import get_context
 from lakelog.errors import InvalidConfig, InvalidRequest, LakelogError, extend_message
 from lakelog.ingest.messages.credentials import REFERENCE
 from lakelog.model.config import SETTINGS, did_you_mean
@@ -79,6 +80,7 @@ if TYPE_CHECKING:
     from pyspark.sql import SparkSession
 
     from lakelog.api.base_lake import BaseLake
+    from lakelog.api.binding.lake_context import LakeContext
 
 CONFIG_FILE = "lakelog.toml"
 # What messages call a configuration that was passed as a mapping.
@@ -247,11 +249,11 @@ class Settings:
         extend_message(error, after=advice)
         error.details = {**error.details, "declared": True}
 
-    def check_configured_topics(self, lake: BaseLake) -> list[str]:
+    def check_configured_topics(self, lake: LakeContext) -> list[str]:
         """Return a warning for each configured topic that does not exist. Reads the lake table if any is configured."""
         known: list[str] = []
         with contextlib.suppress(LakelogError):
-            known = lake.topics() if self.sources else []
+            known = lake.list_topics() if self.sources else []
         if not known:
             # Opening a topic reports a missing or empty lake.
             return []
@@ -297,8 +299,12 @@ class Settings:
         # A run that is interrupted by a signal is recorded without Spark.
         stores.use_settings(self.spark, s3_writer=explain_spark_only_writes(session, root))
         lake = BaseLake(session, root)
-        lake._context.declared_sources.update(self.sources)
+        get_context(lake).declared_sources.update(self.sources)
         return lake
+
+    def open_context(self) -> LakeContext:
+        """Do what `open_lake` does, for a caller that works with the operations."""
+        return get_context(self.open_lake())
 
     def _list_published(self) -> list[TableRef]:
         tables = [
@@ -318,7 +324,7 @@ class Settings:
 
         stores.use_settings(self.spark)
         lake = BaseLake(None, self.lake_root())
-        lake._context.declared_conf.update(self.spark)
+        get_context(lake).declared_conf.update(self.spark)
         return lake
 
 

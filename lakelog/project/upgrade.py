@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-from lakelog.api.base_lake import BaseLake
 from lakelog.api.binding.context import TopicContext
 from lakelog.api.binding.lake_context import LakeContext
 from lakelog.api.operations.topics.upgrading import upgrade_lake
@@ -31,7 +30,7 @@ def upgrade_project(context: LakeContext, settings: Settings, *, dry_run: bool) 
 def _describe_differences(settings: Settings, topic: TopicContext) -> list[str]:
     """Describe how a topic differs from its declaration. Earlier releases ran it as the lake defines it."""
     try:
-        require_applied(settings, topic, lambda: BaseLake(topic.session, topic.root))
+        require_applied(settings, topic, lambda: LakeContext.open(topic.session, topic.root))
     except InvalidConfig as error:
         return [f"apply: a run now stops, because {error.problem} {error.fix}"]
     except NotReady:

@@ -13,7 +13,7 @@ import time
 from collections.abc import Callable
 from dataclasses import dataclass, replace
 
-from lakelog.api.base_lake import BaseLake, system_clock
+from lakelog.api.binding.lake_context import LakeContext, system_clock
 from lakelog.errors import Conflict, InvalidConfig, LakelogError
 from lakelog.model.hints import configure_hint
 from lakelog.model.records import as_datetime
@@ -23,7 +23,7 @@ from lakelog.project.settings import Settings
 from lakelog.run.engines import Engines
 from lakelog.run.held_leases import HeldLeases
 from lakelog.run.interrupt import Interrupted
-from lakelog.run.leases import lease, runs_table
+from lakelog.run.leases import runs_table
 from lakelog.run.preparation import Caller, PreparedRun, RunOptions, add_databases, prepare_run
 from lakelog.run.reporting.alerts import Alerts
 from lakelog.run.reporting.cycles import Cycle, parse_interval_ms
@@ -75,7 +75,11 @@ class ContinuousRun:
     """
 
     def __init__(
-        self, load_settings: Callable[[], Settings], options: RunOptions, caller: Caller, lake: BaseLake | None = None
+        self,
+        load_settings: Callable[[], Settings],
+        options: RunOptions,
+        caller: Caller,
+        lake: LakeContext | None = None,
     ) -> None:
         self._load_settings = load_settings
         self._options = options
@@ -166,7 +170,7 @@ class ContinuousRun:
         self._settings = settings
         self._engines = prepared.engines
         lake = prepared.engines.cheapest
-        self._alerts.recall(settings.webhook, lake.root, lease.get_session(lake))
+        self._alerts.recall(settings.webhook, lake.root, lake.session)
         return prepared
 
     def _reload(self) -> Settings:
@@ -224,7 +228,7 @@ class ContinuousRun:
 
     def _add_topic(self, engines: Engines, name: str) -> _TopicState:
         with contextlib.suppress(LakelogError):
-            if not engines.cheapest.topic(name).config.number("maintenance.interval.ms"):
+            if not engines.cheapest.open_registered(name).config.number("maintenance.interval.ms"):
                 hint = configure_hint(name, "maintenance.interval.ms", "86400000")
                 self._caller.warn(f"{name}: maintenance is off, so small files will slow down each cycle. Run {hint}.")
         return _TopicState()

@@ -6,7 +6,7 @@ import contextlib
 from collections.abc import Callable, Collection, Mapping, Sequence
 from dataclasses import replace
 
-from lakelog.api.base_lake import BaseLake
+from lakelog.api.binding.lake_context import LakeContext
 from lakelog.api.operations.topics.declarations import apply_declarations, plan_declarations, require_applicable
 from lakelog.errors import InvalidConfig, LakelogError, NotFound
 from lakelog.model.declarations import Applied, TopicDeclaration
@@ -60,7 +60,7 @@ def prepare_databases(
     return replace(settings, sources=sources), plans
 
 
-def apply_settings(lake: BaseLake, settings: Settings, topic: str | None, *, dry_run: bool) -> Applied:
+def apply_settings(lake: LakeContext, settings: Settings, topic: str | None, *, dry_run: bool) -> Applied:
     """Create or update the declared topics and those of the databases, or only one of them.
 
     Raises:
@@ -90,7 +90,7 @@ def apply_settings(lake: BaseLake, settings: Settings, topic: str | None, *, dry
 
 
 def _apply(
-    lake: BaseLake,
+    lake: LakeContext,
     settings: Settings,
     declarations: Mapping[str, TopicDeclaration],
     *,
@@ -115,11 +115,11 @@ def _apply(
     return planned
 
 
-def _require_lookups(lake: BaseLake, settings: Settings, declared: Collection[str], only: str | None) -> None:
+def _require_lookups(lake: LakeContext, settings: Settings, declared: Collection[str], only: str | None) -> None:
     """Check the names in ``after``. The lake is read only if one of them is not ``declared``."""
     for topic, lookups in settings.after.items():
         if only in (None, topic) and not set(lookups) <= set(declared):
             known = list(declared)
             with contextlib.suppress(NotFound):
-                known += lake.topics()
+                known += lake.list_topics()
             require_known(topic, lookups, known)

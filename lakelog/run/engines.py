@@ -10,9 +10,9 @@ from collections import deque
 from collections.abc import Callable, Collection, Iterator, Sequence
 from typing import TypeVar
 
-from lakelog.api.base_lake import BaseLake
+from lakelog.api.binding.context import TopicContext
+from lakelog.api.binding.lake_context import LakeContext
 from lakelog.api.binding.lake_table import LakeTable
-from lakelog.api.topic import Topic
 from lakelog.errors import LakelogError, TopicNotFound
 from lakelog.model.waiting import wait_in_steps
 from lakelog.run.interrupt import SHUTDOWN_TIMEOUT_SECONDS
@@ -45,18 +45,18 @@ class Engines:
         is_interrupted: For the engines of a thread, whether the thread that waits for it has been interrupted.
     """
 
-    def __init__(self, native: BaseLake | None, open_lake: Callable[[], BaseLake]) -> None:
+    def __init__(self, native: LakeContext | None, open_lake: Callable[[], LakeContext]) -> None:
         self.native = native
-        self.started: BaseLake | None = None
+        self.started: LakeContext | None = None
         self.starting = threading.RLock()
         self.parallel: int | None = 1
         self.is_interrupted = False
         self._open_lake = open_lake
-        self._topics: dict[str, Topic] = {}
+        self._topics: dict[str, TopicContext] = {}
         self._failure: LakelogError | None = None
 
     @classmethod
-    def of(cls, lake: BaseLake) -> Engines:
+    def of(cls, lake: LakeContext) -> Engines:
         """Use a lake that is already open."""
         engines = cls(None, lambda: lake)
         engines.find_native()
@@ -65,7 +65,7 @@ class Engines:
     def find_native(self) -> None:
         """Open the lake without a session too, if delta-rs reaches it. That takes a lake which already exists."""
         lake = self.start_spark()
-        if can_skip_spark(lease.get_session(lake), LakeTable(None, lake.root).table):
+        if can_skip_spark(lake.session, LakeTable(None, lake.root).table):
             self.native = open_native(lake.root, lake.clock)
 
     def for_each(self, items: Sequence[T], work: Callable[[Engines, T], object]) -> None:
@@ -79,7 +79,7 @@ class Engines:
                 work(self, item)
             return
         threads = [self._copy() for _ in range(count)]
-        session = None if self.started is None else lease.get_session(self.started)
+        session = None if self.started is None else self.started.session
         apply_job_labels = own_session.capture_job_labels(session) if session else None
         queue = deque(items)
         finished = [threading.Event() for _ in range(count)]
@@ -122,7 +122,7 @@ class Engines:
             raise failures[0]
 
     def _count_threads(self) -> int:
-        session = None if self.started is None else lease.get_session(self.started)
+        session = None if self.started is None else self.started.session
         return self.parallel or min(count_cores(session), MAX_DEFAULT_THREADS)
 
     def begin_run(self, parallel: int | None) -> None:
@@ -131,17 +131,17 @@ class Engines:
         self._topics.clear()
         catalog_files.forget()
 
-    def open_topic(self, name: str) -> Topic:
+    def open_topic(self, name: str) -> TopicContext:
         """Open a topic on the cheapest lake, once in a run. Later calls check for new settings."""
         lake = self.cheapest
         topic = self._topics.pop(name, None)
-        if topic is not None and topic._context.session is lease.get_session(lake):
+        if topic is not None and topic.session is lake.session:
             with contextlib.suppress(TopicNotFound):
                 identity = topic.uuid
-                topic._context.refresh()
+                topic.refresh()
                 if topic.uuid == identity:
                     return self._topics.setdefault(name, topic)
-        return self._topics.setdefault(name, lake.topic(name))
+        return self._topics.setdefault(name, lake.open_registered(name))
 
     def _copy(self) -> Engines:
         """Return the engines of a thread, which starts Spark through these."""
@@ -151,21 +151,21 @@ class Engines:
         return own
 
     @property
-    def cheapest(self) -> BaseLake:
+    def cheapest(self) -> LakeContext:
         """The lake without a session if possible, and otherwise on Spark."""
         return self.native or self.start_spark()
 
     @contextlib.contextmanager
     def apply_session_conf(self) -> Iterator[None]:
         """Make a block one operation of the session, if that has started. A source that needs it may start it."""
-        running = None if self.started is None else lease.get_session(self.started)
-        with offer_session(running, lambda: lease.get_session(self.start_spark())), session_conf.operation(running):
+        running = None if self.started is None else self.started.session
+        with offer_session(running, lambda: self.start_spark().session), session_conf.operation(running):
             yield
 
     def list_running_elsewhere(self, topics: Collection[str]) -> list[str]:
         """List those of the topics whose lease another process holds."""
         lake = self.cheapest
-        leases = lease.read_latest(open_table(lease.get_session(lake), runs_table.get_runs_table(lake.root)), topics)
+        leases = lease.read_latest(open_table(lake.session, runs_table.get_runs_table(lake.root)), topics)
         here = LeaseHolder.here()
         return [name for name, held in leases.items() if held.holder != here and held.is_live(lake.clock())]
 
@@ -173,7 +173,7 @@ class Engines:
         """After a failure, let `start_spark` try again."""
         self._failure = None
 
-    def start_spark(self) -> BaseLake:
+    def start_spark(self) -> LakeContext:
         """Return the lake on Spark. If Spark fails to start, later calls raise the same error without trying again."""
         if self.started is not None:
             return self.started
@@ -188,7 +188,7 @@ class Engines:
             return self.started
 
 
-def open_native(root: str, clock: Callable[[], int]) -> BaseLake | None:
+def open_native(root: str, clock: Callable[[], int]) -> LakeContext | None:
     """Open a lake without a session. Return None unless leases and run records can be written that way."""
     ref = LakeTable(None, root).table
     if not can_skip_spark(None, ref):
@@ -198,9 +198,9 @@ def open_native(root: str, clock: Callable[[], int]) -> BaseLake | None:
         if FORMAT not in table.properties or find_unsupported_feature(table):
             return None
         if is_object_store(root):
-            return None if explain_uncoordinated(root) else BaseLake(None, root, clock=clock)
+            return None if explain_uncoordinated(root) else LakeContext.open(None, root, clock=clock)
         with table_lock(None, ref):
-            return BaseLake(None, root, clock=clock) if is_locked(ref) and supports_commits(ref) else None
+            return LakeContext.open(None, root, clock=clock) if is_locked(ref) and supports_commits(ref) else None
     except LakelogError:
         # Spark either copes or reports the problem.
         return None

@@ -15,7 +15,7 @@ from lakelog.errors import LakelogError
 from lakelog.model.results import Run
 from lakelog.run.engines import Engines
 from lakelog.run.interrupt import Signals
-from lakelog.run.leases.lease import Lease, Reports, get_session
+from lakelog.run.leases.lease import Lease, Reports
 from lakelog.run.leases.runs_table import get_runs_table
 from lakelog.run.reporting.freshness import read_last_runs
 from lakelog.run.run import RunRequest
@@ -112,7 +112,7 @@ def _add_last_reports(engines: Engines, leases: Mapping[str, Lease]) -> dict[str
     if orphans := [topic for topic, held in leases.items() if held.number > 1 and not held.report]:
         lake = engines.cheapest
         with contextlib.suppress(LakelogError):
-            last_runs = read_last_runs(open_table(get_session(lake), get_runs_table(lake.root)))
+            last_runs = read_last_runs(open_table(lake.session, get_runs_table(lake.root)))
             completed |= {
                 name: replace(leases[name], report=last_runs[name].report) for name in orphans if name in last_runs
             }

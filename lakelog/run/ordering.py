@@ -109,9 +109,9 @@ class RunOrder:
     def _read_state(self, name: str) -> str | None:
         """Judge a topic by what the lake has stored about it."""
         lake = self._engines.cheapest
-        if self._engines.open_topic(name)._context.pause is not None:
+        if self._engines.open_topic(name).pause is not None:
             return IS_PAUSED
-        table = open_table(lease.get_session(lake), runs_table.get_runs_table(lake.root))
+        table = open_table(lake.session, runs_table.get_runs_table(lake.root))
         return judge_lease(lease.read_latest(table, [name]).get(name), lake.clock())
 
 

@@ -18,7 +18,7 @@ def run_unless_paused(
     step: Callable[[RunContext, ProgressCallback], StepResult | None], work: RunContext, on_progress: ProgressCallback
 ) -> StepResult | None:
     """Run a step. If it meets a pause, the result has that, and the counts of what the step did before."""
-    context = work.reader._context
+    context = work.reader
     try:
         stop_if_paused(context.name, context.properties)
         result = step(work, on_progress)

@@ -10,7 +10,7 @@ from functools import partial
 from os import PathLike
 from typing import TYPE_CHECKING, NamedTuple
 
-from lakelog.api.base_lake import BaseLake, system_clock
+from lakelog.api.binding.lake_context import LakeContext, system_clock
 from lakelog.api.binding.lake_table import LakeTable
 from lakelog.errors import InvalidRequest, LakelogError, NotFound, TopicNotFound
 from lakelog.model.arguments import is_int
@@ -25,7 +25,6 @@ from lakelog.project.settings import Settings
 from lakelog.project.source_options import select_sources
 from lakelog.run.engines import Engines, open_native
 from lakelog.run.interrupt import Signals
-from lakelog.run.leases.lease import get_session
 from lakelog.run.reporting import report_files
 from lakelog.run.reporting.cycles import Cycle
 from lakelog.run.run import QUIET, RunRequest, Watcher
@@ -36,7 +35,7 @@ from lakelog.storage.local_spark.log_store import LOCAL_LOG_STORE
 from lakelog.storage.session import has_launcher, is_running
 
 if TYPE_CHECKING:
-    from lakelog.api.topic import Topic
+    from lakelog.api.binding.context import TopicContext
     from lakelog.sources.databases.planning import DatabasePlan
 
 
@@ -88,9 +87,9 @@ class Caller:
     def check(self, settings: Settings, topics: Sequence[str]) -> None:
         """Raise an error that is visible before the lake is opened."""
 
-    def open_lake(self, settings: Settings) -> BaseLake:
+    def open_lake(self, settings: Settings) -> LakeContext:
         """Open the lake on Spark. This is called only if there is work for Spark, and may be called in any thread."""
-        lake = settings.open_lake()
+        lake = settings.open_context()
         self.signals.register_session(lake.spark)
         return lake
 
@@ -124,7 +123,7 @@ def prepare_run(
     warn: Callable[[str], None],
     engines: Engines | None = None,
     *,
-    lake: BaseLake | None = None,
+    lake: LakeContext | None = None,
 ) -> PreparedRun:
     """Check the options, open the lake unless ``engines`` has it, and create the topics of new database tables."""
     sources, wait_ms = _validate(settings, options)
@@ -135,7 +134,7 @@ def prepare_run(
         engines = Engines.of(lake)
     engines = engines or _open_engines(settings, sources, caller, is_repeated=options.every is not None)
     engines.begin_run(options.parallel)
-    LakeTable(get_session(engines.cheapest), engines.cheapest.root).require_writable()
+    LakeTable(engines.cheapest.session, engines.cheapest.root).require_writable()
     plans: list[DatabasePlan] = []
     if settings.databases:
         settings, plans = _prepare_databases(settings, engines, options.topic, caller, warn)
@@ -150,12 +149,12 @@ def prepare_run(
     # A topic that is named alone runs whatever the state of its lookups.
     after = settings.after if options.topic is None else {}
 
-    def check_applied(topic: Topic) -> None:
+    def check_applied(topic: TopicContext) -> None:
         if undeclared := [name for name in after.get(topic.name, ()) if name not in sources]:
-            require_known(topic.name, undeclared, [*sources, *engines.cheapest.topics()])
-        context = topic._context
+            require_known(topic.name, undeclared, [*sources, *engines.cheapest.list_topics()])
+        context = topic
         if context.pause is None:
-            require_upstream(settings, topic.name, lambda name: engines.open_topic(name)._context)
+            require_upstream(settings, topic.name, lambda name: engines.open_topic(name))
         for warning in require_applied(declared, context, engines.start_spark):
             with engines.starting:
                 warn(warning)

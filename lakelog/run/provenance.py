@@ -11,8 +11,9 @@ import platform
 from collections.abc import Mapping, Sequence
 from typing import Any
 
-from lakelog.api.base_lake import BaseLake
-from lakelog.api.topic import Topic
+from lakelog.api.binding.context import TopicContext
+from lakelog.api.binding.lake_context import LakeContext
+from lakelog.api.operations.inspection import describe_topic
 from lakelog.metadata.progress import read_progress
 from lakelog.metadata.tail import read_log_end
 from lakelog.model.results.runs import TableState
@@ -20,7 +21,7 @@ from lakelog.sources.configured import Source
 from lakelog.storage.reader import open_table
 
 
-def read_topic_state(topic: Topic) -> TableState:
+def read_topic_state(topic: TopicContext) -> TableState:
     """Return a topic's table versions, epoch and offsets, or an empty dict if they cannot be read."""
     try:
         latest = read_progress(topic.log)
@@ -36,7 +37,7 @@ def read_topic_state(topic: Topic) -> TableState:
     }
 
 
-def has_versions(topic: Topic, state: Mapping[str, Any]) -> bool:
+def has_versions(topic: TopicContext, state: Mapping[str, Any]) -> bool:
     """Return whether the tables are still at the versions of an earlier `read_topic_state`. Reads no rows."""
     log = topic.log
     try:
@@ -48,9 +49,9 @@ def has_versions(topic: Topic, state: Mapping[str, Any]) -> bool:
         return False
 
 
-def hash_configuration(topic: Topic, sources: Sequence[Source]) -> str:
+def hash_configuration(topic: TopicContext, sources: Sequence[Source]) -> str:
     """Return the SHA-256 of what determines a run's behaviour: the topic's types, effective settings and sources."""
-    described = topic.describe()
+    described = describe_topic(topic)
     settings = {item["name"]: item["value"] for item in described.config}
     content = [
         described.uuid,
@@ -63,7 +64,7 @@ def hash_configuration(topic: Topic, sources: Sequence[Source]) -> str:
     return hashlib.sha256(json.dumps(content, sort_keys=True, default=str).encode()).hexdigest()
 
 
-def get_versions(lake: BaseLake | None) -> dict[str, str]:
+def get_versions(lake: LakeContext | None) -> dict[str, str]:
     """Return the versions of lakelog, Python, Spark and Delta. Spark's comes from the session, if there is one."""
     installed = dict(_read_installed_versions())
     if lake is not None:

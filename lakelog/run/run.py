@@ -18,8 +18,8 @@ from dataclasses import dataclass, field, replace
 from os import PathLike
 from typing import Any
 
-from lakelog.api.base_lake import BaseLake, system_clock
-from lakelog.api.topic import Topic
+from lakelog.api.binding.context import TopicContext
+from lakelog.api.binding.lake_context import LakeContext, system_clock
 from lakelog.compaction.findings import load_findings
 from lakelog.errors import Damaged, LakelogError, NotReady
 from lakelog.latest.views import find_reader_view
@@ -105,7 +105,7 @@ class RunRequest:
     lookup: Lookup
     watcher: Watcher
     as_error: Callable[[BaseException], LakelogError]
-    on_open: Callable[[Topic], None] = lambda topic: None
+    on_open: Callable[[TopicContext], None] = lambda topic: None
     wait_ms: int = 0
     lease_ms: int = LEASE_MS
     run: str = field(default_factory=lambda: uuid.uuid4().hex)
@@ -236,7 +236,7 @@ def record(engines: Engines, results: Sequence[Run], signals: Signals) -> list[R
     """Store reports in one commit, which also releases their leases. Return them with ``recorded`` filled in."""
     lake = engines.cheapest
     has_ended = signals.session_ended()
-    spark = None if has_ended else lease.get_session(lake)
+    spark = None if has_ended else lake.session
     recorded = runs_table.record(lake.root, results, spark, urgent=has_ended)
     if isinstance(recorded, str) and spark is not None and signals.late is not None:
         # Ctrl-C also kills the JVM, so try again without Spark.
@@ -280,7 +280,7 @@ def _run_steps(engines: Engines, request: RunRequest, state: _RunState, signals:
     commit_cache.watch_settings(runs_table.get_runs_table(lake.root))
     work = _open_topic(engines, request, state)
     request.on_open(work.reader)
-    work.sources = work.inspect(lambda topic: keep_identities(topic._context, request.sources))
+    work.sources = work.inspect(lambda topic: keep_identities(topic, request.sources))
     state.lease = state.lease or lease.acquire(
         lake,
         request.name,
@@ -367,7 +367,7 @@ def _run_step(
             raise result.error
 
 
-def _require_current_log(topic: Topic) -> None:
+def _require_current_log(topic: TopicContext) -> None:
     """Raise `Damaged` if the log is older than the latest table, before an append gives its offsets to new records."""
     merged = read_progress(topic.log)
     end = read_log_end(topic.log)
@@ -402,10 +402,10 @@ def _has_pending_changes(work: RunContext, state: _RunState) -> bool:
 def _open_topic(engines: Engines, request: RunRequest, state: _RunState) -> RunContext:
     """Open the topic, without Spark if delta-rs can read it."""
 
-    def open_with_spark() -> Topic:
+    def open_with_spark() -> TopicContext:
         lake = engines.start_spark()
         state.session_conf.enter_context(engines.apply_session_conf())
-        return lake.topic(request.name)
+        return lake.open_registered(request.name)
 
     if engines.native is not None:
         with contextlib.suppress(Damaged, NotReady):
@@ -457,7 +457,7 @@ def _describe_reverted(work: RunContext, after: TableState) -> dict[str, Any]:
     if not after:
         return earlier
     try:
-        properties = topic._context.properties
+        properties = topic.properties
         return report_reverted(topic.log, properties, earlier, epoch=after["epoch"], version=after["bronze"])
     except Exception as error:
         LOGGER.debug("%s: cannot read the reverted input: %s", topic.name, error)
@@ -468,7 +468,7 @@ def _pass_on(work: RunContext, before: TableState, after: TableState) -> Schedul
     """Return the schedule for the next run. The topic is not idle if its tables have changed since the clean step."""
     is_current = work.checked == (after.get("bronze"), after.get("silver")) and before.get("epoch") == after["epoch"]
     schedule = work.schedule.copy()
-    schedule["properties"] = select_reported((work.started or work.reader)._context.properties)
+    schedule["properties"] = select_reported((work.started or work.reader).properties)
     if reverted := _describe_reverted(work, after):
         schedule["reverted"] = reverted
     if not is_current:
@@ -477,7 +477,9 @@ def _pass_on(work: RunContext, before: TableState, after: TableState) -> Schedul
     return schedule
 
 
-def _add_lease_renewal(lake: BaseLake, state: _RunState, progress: ProgressCallback, lease_ms: int) -> ProgressCallback:
+def _add_lease_renewal(
+    lake: LakeContext, state: _RunState, progress: ProgressCallback, lease_ms: int
+) -> ProgressCallback:
     """Wrap a progress callback so that it also renews the lease during a long step."""
 
     def report_and_renew(done: int, total: int) -> None:

@@ -50,7 +50,7 @@ class Bookkeeper:
         """Acquire the leases of the topics that exist and are free. The runs of the others report why they are not."""
         lake = engines.cheapest
         with contextlib.suppress(LakelogError):
-            existing = lake.topics()
+            existing = lake.list_topics()
             run_ids = {request.name: request.run for request in requests if request.name in existing}
             known = self.recall_reports()
             leases = lease.acquire_free(lake, run_ids, lease_ms=requests[0].lease_ms, known=known) if run_ids else {}

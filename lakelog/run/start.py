@@ -11,7 +11,8 @@ import contextlib
 from collections.abc import Callable
 from dataclasses import replace
 
-from lakelog.api.base_lake import BaseLake, system_clock
+from lakelog.api.binding.lake_context import LakeContext, system_clock
+from lakelog.api.operations.recovery.lake_snapshots import list_lake_snapshots, snapshot_lake
 from lakelog.errors import LakelogError
 from lakelog.metadata.pause import obey_pause
 from lakelog.model.results import Run
@@ -20,7 +21,6 @@ from lakelog.run.continuous import ContinuousRun
 from lakelog.run.engines import Engines
 from lakelog.run.interrupt import Interrupted
 from lakelog.run.leases import runs_table
-from lakelog.run.leases.lease import get_session
 from lakelog.run.preparation import Caller, RunOptions, add_databases, explain_failure, prepare_run
 from lakelog.run.reporting.alerts import Alerts
 from lakelog.run.run import build_unstarted, execute, record, write_files
@@ -34,7 +34,7 @@ def start_run(
     options: RunOptions,
     caller: Caller | None = None,
     *,
-    lake: BaseLake | None = None,
+    lake: LakeContext | None = None,
 ) -> Run | RunSummary:
     """Run one topic or all, and write the report and the metrics. Spark starts when a step first needs it.
 
@@ -63,7 +63,7 @@ def start_run(
             return ContinuousRun(read_settings, options, caller, lake).run()
         cleanup.enter_context(own_session.open_scope())
         engines, requests, plans = prepare_run(settings, options, caller, caller.warn, lake=lake)
-        alerts.recall(settings.webhook, engines.cheapest.root, get_session(engines.cheapest))
+        alerts.recall(settings.webhook, engines.cheapest.root, engines.cheapest.session)
         cleanup.enter_context(engines.apply_session_conf())
     except BaseException as caught:
         caller.signals.defer()
@@ -95,9 +95,10 @@ def _snapshot_lake(engines: Engines, summary: RunSummary, name: str, keep: str |
     """Give every topic a snapshot of that name, and add the outcome to the summary. An earlier failure comes first."""
     try:
         caller.signals.resume()
-        if set(engines.cheapest.topics()) <= {item.topic for item in engines.cheapest.snapshots() if item.name == name}:
+        taken = {item.topic for item in list_lake_snapshots(engines.cheapest) if item.name == name}
+        if taken.issuperset(engines.cheapest.list_topics()):
             return summary
-        return replace(summary, snapshots=engines.start_spark().snapshot(name, keep=keep))
+        return replace(summary, snapshots=snapshot_lake(engines.start_spark(), name, keep=keep, note=None))
     except BaseException as caught:
         error = caller.convert_error(caught)
         if summary.error is not None and not isinstance(error, Interrupted):

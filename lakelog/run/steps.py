@@ -14,12 +14,13 @@ from dataclasses import dataclass, field
 from datetime import datetime
 from typing import Any, TypeVar
 
+from lakelog.api.binding.context import TopicContext
 from lakelog.api.operations import publishing, snapshots
 from lakelog.api.operations.compaction import cleaning
-from lakelog.api.operations.merge import confirm_merged
+from lakelog.api.operations.merge import confirm_merged, merge_topic
+from lakelog.api.operations.quality import audit_topic
 from lakelog.api.operations.topics import reloading
 from lakelog.api.operations.waiting_input import has_unreached
-from lakelog.api.topic import Topic
 from lakelog.compaction.expiry import KnownExpiry
 from lakelog.compaction.findings import save_findings
 from lakelog.errors import Conflict, Damaged, LakelogError, NotReady, extend_message
@@ -91,27 +92,27 @@ class RunContext:
         waiting_for: The topics for which the sources have to wait, each with the reason.
     """
 
-    reader: Topic
+    reader: TopicContext
     sources: Sequence[Source]
     lookup: Lookup = NO_LOOKUP
-    open_with_spark: Callable[[], Topic] | None = None
+    open_with_spark: Callable[[], TopicContext] | None = None
     previous: Mapping[str, Any] = field(default_factory=dict)
     is_idle: bool = False
     schedule: Schedule = field(default_factory=Schedule)
     checked: tuple[int, int | None] | None = None
     audited: int | None = None
     merged: Merged | None = None
-    started: Topic | None = None
+    started: TopicContext | None = None
     published: dict[Target, PublishedStatus] = field(default_factory=dict)
     waiting_for: Mapping[str, str] = field(default_factory=dict)
 
-    def start_spark(self) -> Topic:
+    def start_spark(self) -> TopicContext:
         """Return the topic on Spark, and start Spark if this is the first call."""
         if self.started is None:
             self.started = self.reader if self.open_with_spark is None else self.open_with_spark()
         return self.started
 
-    def inspect(self, check: Callable[[Topic], T]) -> T:
+    def inspect(self, check: Callable[[TopicContext], T]) -> T:
         """Call a function that only reads metadata, on Spark only if delta-rs cannot read the tables."""
         try:
             return check(self.reader)
@@ -144,11 +145,11 @@ def append(work: RunContext, on_progress: ProgressCallback) -> StepResult:
     # Take the digest first, so that it cannot cover anything that arrives too late for this run.
     work.schedule["sources"] = digest = _digest_sources(work)
     # Only `append_from` ends the wait for input that is loaded again.
-    may_skip = not reloading.is_reloading(work.reader._context)
+    may_skip = not reloading.is_reloading(work.reader)
     if may_skip and work.is_idle and digest is not None and digest == work.previous["schedule"].get("sources"):
         return _build_append_result([_clear(source) for source in work.recall("append")["report"]["sources"]], None)
     # It also records what waited at an erasure. Input that arrives later must not count as that.
-    may_skip = may_skip and not work.inspect(lambda topic: has_unreached(topic._context, work.sources))
+    may_skip = may_skip and not work.inspect(lambda topic: has_unreached(topic, work.sources))
     if may_skip and work.open_with_spark is not None and (idle := _report_if_idle(work)) is not None:
         result = _build_append_result(idle, None)
     else:
@@ -231,9 +232,9 @@ def _build_append_result(reports: Sequence[Mapping[str, Any]], error: LakelogErr
 def merge(work: RunContext, on_progress: ProgressCallback) -> StepResult:
     """Merge all unmerged records, including those that others appended."""
     if work.open_with_spark is None:
-        merged = work.start_spark().merge()
+        merged = merge_topic(work.start_spark())
     else:
-        merged = work.inspect(lambda topic: confirm_merged(topic.log)) or work.start_spark().merge()
+        merged = work.inspect(lambda topic: confirm_merged(topic.log)) or merge_topic(work.start_spark())
     work.merged = merged
     if merged.version is None:
         return StepResult(NOTHING, merged.to_dict(), "nothing to merge")
@@ -290,7 +291,7 @@ def recall_snapshot(work: RunContext, on_progress: ProgressCallback) -> StepResu
 def clean(work: RunContext, on_progress: ProgressCallback) -> StepResult:
     """Clean the log, unless its metadata shows that nothing is due or that the work can wait."""
     known = KnownExpiry(**work.schedule["expiry"]) if "expiry" in work.schedule else None
-    idle = work.inspect(lambda topic: cleaning.confirm_clean(topic._context, horizon_ms=MAX_IDLE_MS, known=known))
+    idle = work.inspect(lambda topic: cleaning.confirm_clean(topic, horizon_ms=MAX_IDLE_MS, known=known))
     if idle is not None:
         work.schedule["idle_until"] = idle.until
         work.checked = idle.versions
@@ -300,7 +301,7 @@ def clean(work: RunContext, on_progress: ProgressCallback) -> StepResult:
         result = idle.plan
     else:
         with commit_cache.read_afresh():
-            context = work.start_spark()._context
+            context = work.start_spark()
             with translate_crashes():
                 result = cleaning.clean_log(context, force=False, max_bytes=None, may_postpone=True)
     if not is_due(result):
@@ -348,7 +349,7 @@ def check(work: RunContext, on_progress: ProgressCallback) -> StepResult:
     if work.audited is not None and work.audited == work.inspect(lambda topic: read_progress(topic.log).version):
         return StepResult(NOTHING, why="this version has passed its audit")
     with commit_cache.read_afresh():
-        verdict = work.start_spark().check()
+        verdict = audit_topic(work.start_spark())
     work.audited = verdict.version
     error = findings.build_audit_error(verdict)
     if error is not None and (view := find_reader_view(work.reader.log)):
@@ -361,7 +362,7 @@ def publish(work: RunContext, on_progress: ProgressCallback) -> StepResult | Non
     published = target.list_published(work.reader.log)
     if not published:
         return None
-    context = (work.started or work.reader)._context
+    context = work.started or work.reader
     if reloading.is_reloading(context):
         log_warning("%s", reloading.build_error(context))
         return StepResult(SKIPPED, why="some input has yet to be loaded again")
@@ -375,7 +376,7 @@ def publish(work: RunContext, on_progress: ProgressCallback) -> StepResult | Non
         work.published = statuses
     else:
         with translate_crashes():
-            result = publishing.publish_topic(work.start_spark()._context, version=work.audited)
+            result = publishing.publish_topic(work.start_spark(), version=work.audited)
     is_compared = result is not None and all(part.method in ("compare", "rewrite") for part in result.split())
     repair = _prove_published(work, is_compared=is_compared)
     counts = {"published": _count_rows(result) + _count_rows(repair), "missed": _count_rows(repair)}
@@ -396,7 +397,7 @@ def _prove_published(work: RunContext, *, is_compared: bool) -> Published | None
     if not is_compared:
         work.published = {}
         with translate_crashes(), commit_cache.read_afresh():
-            repair = publishing.repair_published(work.start_spark()._context, version=work.audited)
+            repair = publishing.repair_published(work.start_spark(), version=work.audited)
     work.schedule["compared_at"] = now
     for part in repair.split() if repair else ():
         if wrong := _count_rows(part):
@@ -423,13 +424,13 @@ def maintain(work: RunContext, on_progress: ProgressCallback) -> StepResult | No
     if not 0 <= now - schedule["maintained_at"] < interval:
         is_vacuum_due = not 0 <= now - schedule.get("vacuumed_at", 0) < vacuuming.INTERVAL_MS
         with translate_crashes(), commit_cache.read_afresh():
-            result = snapshots.maintain_topic(work.start_spark()._context, is_vacuum_due=is_vacuum_due)
+            result = snapshots.maintain_topic(work.start_spark(), is_vacuum_due=is_vacuum_due)
         if is_vacuum_due:
             schedule["vacuumed_at"] = now
         schedule["maintained_at"] = now
     elif version - schedule.setdefault("compacted_version", version) >= COMPACTION_COMMITS:
         with commit_cache.read_afresh():
-            result = snapshots.compact_bookkeeping(work.start_spark()._context)
+            result = snapshots.compact_bookkeeping(work.start_spark())
     else:
         return None
     schedule["compacted_version"] = version

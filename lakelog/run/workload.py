@@ -6,8 +6,8 @@ import contextlib
 import math
 from collections.abc import Mapping, Sequence
 
-from lakelog.api.base_lake import BaseLake
-from lakelog.api.topic import Topic
+from lakelog.api.binding.context import TopicContext
+from lakelog.api.binding.lake_context import LakeContext
 from lakelog.errors import LakelogError
 from lakelog.metadata.progress import read_progress
 from lakelog.model.limits import BRIEF_MAX_BYTES
@@ -21,7 +21,7 @@ TEXT_WEIGHT = 0.75
 JDBC_WEIGHT = 8
 
 
-def is_little_work(lake: BaseLake, settings: Settings, sources: Mapping[str, Sequence[Source]]) -> bool:
+def is_little_work(lake: LakeContext, settings: Settings, sources: Mapping[str, Sequence[Source]]) -> bool:
     """Return whether the topics' tables and their new input are known to be small."""
     if settings.list_streams():
         return False
@@ -30,12 +30,12 @@ def is_little_work(lake: BaseLake, settings: Settings, sources: Mapping[str, Seq
         from lakelog.sources.databases.planning import read_owners
 
         # A JDBC source may read as much as its topic holds.
-        replicas = [lake.topic(name) for name, owner in read_owners(lake).items() if owner]
+        replicas = [lake.open_registered(name) for name, owner in read_owners(lake).items() if owner]
         total = JDBC_WEIGHT * sum(Table(topic.silver).size() for topic in replicas) if replicas else math.inf
     for name, listed in sources.items():
         # The topic's own run reports an error.
         with contextlib.suppress(LakelogError):
-            topic = lake.topic(name)
+            topic = lake.open_registered(name)
             total += Table(topic.silver).size() + _count_unmerged_bytes(topic)
             for backlog in (source.find_backlog(topic) for source in listed):
                 if backlog is None or (backlog.items and backlog.size_bytes is None):
@@ -46,7 +46,7 @@ def is_little_work(lake: BaseLake, settings: Settings, sources: Mapping[str, Seq
     return total <= BRIEF_MAX_BYTES
 
 
-def _count_unmerged_bytes(topic: Topic) -> int:
+def _count_unmerged_bytes(topic: TopicContext) -> int:
     """Return the size of the log's files that start after the merged offsets."""
     merged = read_progress(topic.log).next
     return sum(

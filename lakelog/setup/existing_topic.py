@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Mapping
-from typing import TYPE_CHECKING, Any
+from typing import Any
 
 from lakelog.api.binding.context import TopicContext
 from lakelog.api.binding.lake_context import LakeContext
@@ -14,37 +14,30 @@ from lakelog.model.declared_types import format_declaration
 from lakelog.model.toml_tables import flatten_table
 from lakelog.model.topic_log import TopicLog
 
-if TYPE_CHECKING:
-    from lakelog.api.base_lake import BaseLake
 
-
-def _open_lake(lake: BaseLake) -> LakeContext:
-    return LakeContext(lake.spark, lake.root, lake.clock)
-
-
-def has_topic(lake: BaseLake, topic: str) -> bool:
+def has_topic(lake: LakeContext, topic: str) -> bool:
     """Return whether a topic exists and is not halfway through a deletion, in a lake that may not exist yet."""
-    is_listed = lake.is_lake() and topic in lake.topics()
-    return is_listed and inheritance.find_interrupted(_open_lake(lake), topic) is None
+    is_listed = lake.is_lake() and topic in lake.list_topics()
+    return is_listed and inheritance.find_interrupted(lake, topic) is None
 
 
-def open_existing(lake: BaseLake, topic: str) -> TopicContext | None:
+def open_existing(lake: LakeContext, topic: str) -> TopicContext | None:
     """Open a topic, or return None unless `has_topic`."""
     if not has_topic(lake, topic):
         return None
     # This reports a lost log, or a switch in progress.
-    lake.topic(topic)
-    return open_context(_open_lake(lake), topic)
+    lake.open_registered(topic)
+    return open_context(lake, topic)
 
 
-def list_orphans(lake: BaseLake, topic: str) -> list[str]:
+def list_orphans(lake: LakeContext, topic: str) -> list[str]:
     """List the published tables of a deleted topic with this name."""
-    return list(map(str, find_orphans(_open_lake(lake), topic)))
+    return list(map(str, find_orphans(lake, topic)))
 
 
-def has_inheritance(lake: BaseLake, topic: str) -> bool:
+def has_inheritance(lake: LakeContext, topic: str) -> bool:
     """Return whether the next topic of this name continues a deleted one, whose tables it then takes over."""
-    return lake.is_lake() and inheritance.find_interrupted(_open_lake(lake), topic) is not None
+    return lake.is_lake() and inheritance.find_interrupted(lake, topic) is not None
 
 
 def complete_section(log: TopicLog, section: Mapping[str, Any]) -> dict[str, Any]:

@@ -13,7 +13,7 @@ from lakelog.setup.setup_plan import Section, Store
 from lakelog.setup.topic_setup import SetupRequest
 
 if TYPE_CHECKING:
-    from lakelog.api.base_lake import BaseLake
+    from lakelog.api.binding.lake_context import LakeContext
 
 
 class FileStore(Store):
@@ -21,7 +21,7 @@ class FileStore(Store):
 
     has_session = False
 
-    def __init__(self, draft: ConfigDraft, topic: str, open_lake: Callable[[], BaseLake]) -> None:
+    def __init__(self, draft: ConfigDraft, topic: str, open_lake: Callable[[], LakeContext]) -> None:
         self.draft = draft
         self.open_lake = open_lake
         self.existing = draft.content.get("topics", {}).get(topic, {})

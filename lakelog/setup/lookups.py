@@ -19,8 +19,8 @@ from lakelog.setup.init import NONE, split_names
 from lakelog.storage.statement import override_conf
 
 if TYPE_CHECKING:
-    from lakelog.api.base_lake import BaseLake
-    from lakelog.api.topic import Topic
+    from lakelog.api.binding.context import TopicContext
+    from lakelog.api.binding.lake_context import LakeContext
     from lakelog.setup.topic_setup import Dialog
     from lakelog.sources.sample import Sample
 
@@ -50,12 +50,12 @@ class ReadTables(NamedTuple):
         return any(name[-len(wanted) :] == wanted for name in self.names)
 
 
-def find_lookups(lake: BaseLake, topic: str, sample: Sample) -> list[str]:
+def find_lookups(lake: LakeContext, topic: str, sample: Sample) -> list[str]:
     """List the other topics whose tables the function has read for a transformed sample.
 
     Only the query that it returns tells that, so rows which it collects itself go unnoticed.
     """
-    others = [name for name in lake.topics() if name != topic] if lake._context.is_lake() else []
+    others = [name for name in lake.list_topics() if name != topic] if lake.is_lake() else []
     results = [open_result() for open_result in sample.inputs.values()] if others else []
     plans = []
     for query in (result.call_again() for result in results if isinstance(result, TransformedInput)):
@@ -68,15 +68,15 @@ def find_lookups(lake: BaseLake, topic: str, sample: Sample) -> list[str]:
     for name in others:
         # A damaged topic must not stop the setup of another.
         with contextlib.suppress(LakelogError):
-            if any(map(read.includes, _list_tables(lake.topic(name)))):
+            if any(map(read.includes, _list_tables(lake.open_registered(name)))):
                 found.append(name)
     return found
 
 
-def _list_tables(topic: Topic) -> list[TableRef]:
+def _list_tables(topic: TopicContext) -> list[TableRef]:
     """List the tables that have a topic's rows. The table of a trial will have them after the switch."""
     log = topic.log
-    adopted = published_table.resolve(log.spark, log.root, log.name, topic._context.properties.get(ADOPTED_TABLE, ""))
+    adopted = published_table.resolve(log.spark, log.root, log.name, topic.properties.get(ADOPTED_TABLE, ""))
     published = [table for _, table in published_table.list_published(log)]
     return [log.table, log.silver, *published, *([adopted] if adopted else [])]
 

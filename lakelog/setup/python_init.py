@@ -38,8 +38,8 @@ from lakelog.sources.locations import describe_source
 from lakelog.storage import frames
 
 if TYPE_CHECKING:
-    from lakelog.api.base_lake import BaseLake
     from lakelog.api.binding.context import TopicContext
+    from lakelog.api.binding.lake_context import LakeContext
 
 # Its field with the last call's options, which the next call compares with its own.
 LAST_OPTIONS = "options"
@@ -65,7 +65,7 @@ class WarningDialog(Dialog):
 
 
 def init_topic(
-    lake: BaseLake,
+    lake: LakeContext,
     topic: str,
     location: str,
     choices: Choices,
@@ -110,7 +110,7 @@ def init_topic(
             dialog.inform("\n".join(preview.describe()))
         if not dry_run:
             apply_setup(plan)
-            section = _describe_topic(lake.topic(topic)._context, section["sources"][0])
+            section = _describe_topic(lake.open_registered(topic), section["sources"][0])
             section = add_after(section, plan.section.get(AFTER))
     return {"root": lake.root, "topics": {topic: section}}
 
@@ -120,7 +120,7 @@ class TopicStore(Store):
 
     has_session = True
 
-    def __init__(self, lake: BaseLake) -> None:
+    def __init__(self, lake: LakeContext) -> None:
         self._lake = lake
         self.open_lake = lambda: lake
         self.existing = {}
@@ -131,7 +131,7 @@ class TopicStore(Store):
 
     def recall_source(self, request: SetupRequest) -> dict[str, Any] | None:
         """Complete the source with what an earlier call settled."""
-        context = self._lake.topic(request.topic)._context
+        context = self._lake.open_registered(request.topic)
         if source := _recall_source(context, request):
             _warn_of_changed_options(context, source)
         return source
@@ -140,7 +140,7 @@ class TopicStore(Store):
         """Return the section of an existing topic. The source may be empty by now, or have a bad file."""
         if not has_topic(self._lake, request.topic):
             return None
-        context = self._lake.topic(request.topic)._context
+        context = self._lake.open_registered(request.topic)
         require_same_choices(context, request)
         source = _recall_source(context, request) or _sample_source(context, request)
         parse_source(source, "init", request.folder)
@@ -170,7 +170,7 @@ class TopicStore(Store):
 
     def recall_after(self, topic: str) -> Sequence[str] | None:
         """Return the ``after`` of the last call."""
-        properties = self._lake.topic(topic)._context.properties if has_topic(self._lake, topic) else {}
+        properties = self._lake.open_registered(topic).properties if has_topic(self._lake, topic) else {}
         names: list[str] | None = json.loads(properties.get(SETTLED, "{}")).get(AFTER)
         return names
 

@@ -6,6 +6,7 @@ import copy
 from collections.abc import Callable, Mapping
 from typing import TYPE_CHECKING, Any
 
+from lakelog.api.operations.topics import configuration
 from lakelog.errors import NOTHING_WRITTEN, InvalidConfig
 from lakelog.model import config
 from lakelog.model.environment import PREFIX
@@ -21,14 +22,18 @@ from lakelog.publishing import target
 from lakelog.setup.keywords import parse_topic_settings
 
 if TYPE_CHECKING:
-    from lakelog.api.topic import Topic
+    from lakelog.api.binding.context import TopicContext
     from lakelog.model.results import TopicDescription
 
 ORDERING = ("compaction.strategy", "compaction.strategy.column")
 
 
 def configure_topic(
-    settings: Settings, name: str, changes: Mapping[str, str | None], value: str | None, open_topic: Callable[[], Topic]
+    settings: Settings,
+    name: str,
+    changes: Mapping[str, str | None],
+    value: str | None,
+    open_topic: Callable[[], TopicContext],
 ) -> TopicDescription:
     """Change a topic in the lake, and in the file if that declares it. None resets a setting.
 
@@ -39,7 +44,7 @@ def configure_topic(
     """
     if settings.file is None or name not in settings.topics:
         config.parse({setting: text for setting, text in changes.items() if text is not None})
-        return open_topic().configure(changes, value=value)
+        return configuration.configure_topic(open_topic(), changes, value=value)
     draft = _open_draft(settings)
     before = draft.content["topics"][name]
     written = _spell_settings(changes, draft)
@@ -51,12 +56,16 @@ def configure_topic(
         _require_writable(draft, name, _describe_edits(written, value))
     # A setting that the section no longer has may still be among the file's defaults.
     declared = draft.settings.topics[name].settings
-    described = open_topic().configure({setting: declared.get(setting) for setting in changes}, value=value)
+    described = configuration.configure_topic(
+        open_topic(), {setting: declared.get(setting) for setting in changes}, value=value
+    )
     draft.write()
     return described
 
 
-def hand_over_section(settings: Settings, old: Topic, name: str, make_copy: Callable[[], Topic]) -> Topic:
+def hand_over_section(
+    settings: Settings, old: TopicContext, name: str, make_copy: Callable[[], TopicContext]
+) -> TopicContext:
     """Make a copy that takes over a topic's published tables, and give it the topic's section, if there is one.
 
     Raises:
@@ -148,7 +157,7 @@ def _find_entry(table: dict[str, Any], name: str) -> tuple[dict[str, Any], str] 
     return None
 
 
-def _follow_topic(section: Mapping[str, Any], draft: ConfigDraft, topic: Topic) -> dict[str, Any]:
+def _follow_topic(section: Mapping[str, Any], draft: ConfigDraft, topic: TopicContext) -> dict[str, Any]:
     """Return a section in which everything that it declares is as the topic has it."""
     declared = config.TopicConfig(config.parse(draft.settings.topics[topic.name].settings))
     changes = {}

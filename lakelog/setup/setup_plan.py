@@ -12,6 +12,7 @@ from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass, replace
 from typing import TYPE_CHECKING, Any
 
+from lakelog.api.operations.topics.configuration import configure_topic
 from lakelog.api.operations.topics.declarations import apply_declarations, check_creation
 from lakelog.errors import NOTHING_WRITTEN, InvalidRequest
 from lakelog.model import soft_deletes
@@ -35,7 +36,7 @@ from lakelog.storage import scratch, table_properties
 if TYPE_CHECKING:
     from pyspark.sql import SparkSession
 
-    from lakelog.api.base_lake import BaseLake
+    from lakelog.api.binding.lake_context import LakeContext
     from lakelog.sources.sample import Sample
 
 # A topic's section of lakelog.toml.
@@ -51,7 +52,7 @@ class Store(ABC):
         has_session: Spark is running already, so a dry run makes the checks that need it.
     """
 
-    open_lake: Callable[[], BaseLake]
+    open_lake: Callable[[], LakeContext]
     existing: Mapping[str, Any]
     has_session: bool
 
@@ -262,7 +263,7 @@ def _choose_after(request: SetupRequest, course: Course) -> Sequence[str] | None
         )
     if not set(given) <= {*declared, request.topic}:
         lake = store.open_lake()
-        require_known(request.topic, given, [*declared, *(lake.topics() if lake._context.is_lake() else ())])
+        require_known(request.topic, given, [*declared, *(lake.list_topics() if lake.is_lake() else ())])
     return given
 
 
@@ -293,11 +294,11 @@ def apply_setup(plan: SetupPlan) -> None:
             apply_declarations(lake, declarations, dry_run=True)
             course.store.save()
         apply_declarations(lake, declarations, dry_run=False)
-    topic = lake.topic(name)
-    stored = topic._context.properties
+    topic = lake.open_registered(name)
+    stored = topic.properties
     if not course.properties.items() <= stored.items():
         table_properties.require_writable(name, stored)
         table_properties.change(lake.spark, topic.bronze, course.properties)
     has_vectors = all(topic.config.is_set(name) and topic.config.flag(name) for name in ALL_VECTORS)
     if plan.request.deletion_vectors and not has_vectors and course.is_repeated:
-        topic.configure(ALL_VECTORS)
+        configure_topic(topic, ALL_VECTORS)

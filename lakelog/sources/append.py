@@ -6,12 +6,18 @@ from collections.abc import Sequence
 from dataclasses import replace
 from typing import TYPE_CHECKING, Any
 
+from lakelog.api.operations.appending.append import append_input, append_prepared
+from lakelog.api.operations.appending.sync import sync_dump
+from lakelog.checks.check import NO_MAPPING
 from lakelog.errors import FencedEpoch, InvalidRequest, LakelogError, NotFound, Refused, extend_message
+from lakelog.ingest.inputs.opening import FileOptions
 from lakelog.log import ledger
+from lakelog.log.append import AppendOptions
 from lakelog.log.source_positions import TableVersion
 from lakelog.metadata.pause import TOPIC_PAUSED, obey_pause, stop_if_paused
 from lakelog.metadata.skipped_input import Skipped, read_skipped
 from lakelog.model.hints import spell_command
+from lakelog.model.mapping import RowMapping
 from lakelog.model.results import Appended, Taken
 from lakelog.model.retry import retry_on_conflict
 from lakelog.model.transform import Deliveries, Returned
@@ -24,14 +30,13 @@ from lakelog.storage import own_session, table_properties
 
 if TYPE_CHECKING:
     from lakelog.api.binding.context import TopicContext
-    from lakelog.api.topic import Topic
     from lakelog.log.ledger import SourceToken
 
 
 @obey_pause()
 @own_session.open_scope()
 def append_from(
-    topic: Topic, sources: Sequence[Source], *, on_progress: ProgressCallback = ignore_progress
+    topic: TopicContext, sources: Sequence[Source], *, on_progress: ProgressCallback = ignore_progress
 ) -> list[Taken]:
     """Append everything from the sources that is not yet in the log.
 
@@ -52,10 +57,10 @@ def append_from(
             f"{topic.name} has no sources.",
             fix=f'Name files, or list sources in lakelog.toml: [topics.{topic.name}] sources = ["./in"].',
         )
-    if topic._context.pause is not None:
+    if topic.pause is not None:
         topic.refresh()
-        stop_if_paused(topic.name, topic._context.properties)
-    context = topic._context
+        stop_if_paused(topic.name, topic.properties)
+    context = topic
     sources = prepare_sources(context, sources)
     erasures = count_erasures(context.log)
     unreached = _reach_for_erasures(context, sources)
@@ -77,7 +82,7 @@ def append_from(
     if count_erasures(context.log) != erasures:
         # This load has finished an interrupted erasure, or another process has made one meanwhile.
         _reach_for_erasures(context, sources)
-    finish_if_loaded(topic._context, results)
+    finish_if_loaded(topic, results)
     return results
 
 
@@ -107,7 +112,7 @@ def prepare_sources(context: TopicContext, sources: Sequence[Source]) -> Sequenc
     return sources
 
 
-def _append_source(topic: Topic, source: Source, on_progress: ProgressCallback) -> Taken:
+def _append_source(topic: TopicContext, source: Source, on_progress: ProgressCallback) -> Taken:
     """Append from a source, and add to an error what the source can lose or may have lost."""
     try:
         return source.append(topic, on_progress)
@@ -116,7 +121,7 @@ def _append_source(topic: Topic, source: Source, on_progress: ProgressCallback) 
             extend_message(error, after=source.describe_expiry())
         raise
     except (NotFound, Refused) as error:
-        skipped = read_skipped(topic._context.properties, source.identity)
+        skipped = read_skipped(topic.properties, source.identity)
         is_expired = isinstance(error, NotFound) or error.name == "SOURCE_EXPIRED"
         if skipped and is_expired and source.delta_table and _is_before_skipped(topic, source, skipped):
             reload = spell_command("revert", topic.name, *skipped, reload=True, publish=False)
@@ -128,7 +133,7 @@ def _append_source(topic: Topic, source: Source, on_progress: ProgressCallback) 
         raise
 
 
-def _is_before_skipped(topic: Topic, source: Source, skipped: Skipped) -> bool:
+def _is_before_skipped(topic: TopicContext, source: Source, skipped: Skipped) -> bool:
     """Return whether a Delta source has yet to read past one of the versions that it skips."""
     entries = ledger.read_entries(topic.log, *source.identities).values()
     consumed = max((TableVersion.of(entry).version for entry in entries), default=-1)
@@ -136,7 +141,7 @@ def _is_before_skipped(topic: Topic, source: Source, skipped: Skipped) -> bool:
 
 
 def append_unless_paused(
-    topic: Topic, sources: Sequence[Source], *, on_progress: ProgressCallback = ignore_progress
+    topic: TopicContext, sources: Sequence[Source], *, on_progress: ProgressCallback = ignore_progress
 ) -> list[Taken]:
     """Do what `append_from` does, but only warn of a pause, so that a scheduled append does not fail."""
     try:
@@ -149,7 +154,14 @@ def append_unless_paused(
 
 
 def try_append(
-    topic: Topic, records: Any, token: SourceToken | None, epoch: int, *, sync: bool = False, **options: Any
+    topic: TopicContext,
+    records: Any,
+    token: SourceToken | None,
+    epoch: int,
+    *,
+    files: FileOptions | None = None,
+    mapping: RowMapping = NO_MAPPING,
+    sync: bool = False,
 ) -> Appended | None:
     """Append records that the ledger did not list in ``epoch``. With ``sync``, they are a full dump.
 
@@ -161,18 +173,20 @@ def try_append(
     from lakelog.sources.native_files import append_parquet
 
     check_epoch(topic.name, epoch)
+    files = files or FileOptions()
     result = None
     returned: list[Returned] = []
     if isinstance(records, Deliveries):
-        topic._require_session("append with a transform")
+        topic.require_session("append with a transform")
         records = replace(records, on_result=returned.append)
-    elif token is not None and not sync and not any(value for name, value in options.items() if name != "file_order"):
+    elif token is not None and not sync and not mapping and _has_defaults(files):
         result = append_parquet(topic, records, token, epoch)
     try:
         if sync:
-            result = topic.sync(records, token=token, epoch=epoch, **options).appended
+            topic.require_session("sync")
+            result = sync_dump(topic, records, files, mapping=mapping, token=token, epoch=epoch).appended
         elif result is None:
-            result = topic.append(records, token=token, epoch=epoch, **options)
+            result = append_input(topic, records, files, mapping=mapping, token=token, epoch=epoch)
     except FencedEpoch:
         return None
     if result is None or result.repeated:
@@ -181,18 +195,23 @@ def try_append(
     return report_transform(topic, records.transform, result, returned[-1]) if returned else result
 
 
-def try_record(topic: Topic, token: SourceToken, epoch: int) -> Appended | None:
-    """Commit ledger entries without records, and so without a quality check. The result is that of `try_append`."""
-    from lakelog.api.operations.appending.append import append_prepared
-    from lakelog.ingest.inputs.opening import FileOptions
-    from lakelog.log.append import AppendOptions
+def _has_defaults(files: FileOptions) -> bool:
+    """Return whether the options choose at most the order of the files."""
+    return not files.decode and files == FileOptions(order=files.order, decode=files.decode)
 
-    if not topic.log.spark:
-        return try_append(topic, [], token, epoch)
+
+def try_record(topic: TopicContext, token: SourceToken, epoch: int) -> Appended | None:
+    """Commit ledger entries without records, and so without a quality check. The result is that of `try_append`."""
+    from lakelog.api.operations.appending.native_writer import NativeWriter
+
     check_epoch(topic.name, epoch)
+    options = AppendOptions(token=token, epoch=epoch)
     try:
-        topic._context.prepare_write()
-        result = append_prepared(topic._context, [], FileOptions(), AppendOptions(token=token, epoch=epoch))
+        if topic.session is None:
+            result = NativeWriter(topic).append([], options)
+        else:
+            topic.prepare_write()
+            result = append_prepared(topic, [], FileOptions(), options)
     except FencedEpoch:
         return None
     return None if result.repeated else result

@@ -11,11 +11,11 @@ from lakelog.sources.adoption.code_changes import warn_of_changed_code
 from lakelog.sources.protocol import Source
 
 if TYPE_CHECKING:
-    from lakelog.api.topic import Topic
+    from lakelog.api.binding.context import TopicContext
     from lakelog.comparison.differences import Differences
 
 
-def explain_differences(topic: Topic, sources: Sequence[Source], differences: Differences) -> list[str]:
+def explain_differences(topic: TopicContext, sources: Sequence[Source], differences: Differences) -> list[str]:
     """Warn of an edited transform, even if no row differs yet, and of each source's doubtful settings.
 
     A comparison needs no source, so an unreadable one is left out.

@@ -13,11 +13,16 @@ from lakelog.model.hints import locate_source_option
 from lakelog.sources.protocol import Source
 
 if TYPE_CHECKING:
-    from lakelog.api.topic import Topic
+    from lakelog.api.binding.context import TopicContext
 
 
 def require_unmoved(
-    topic: Topic, source: Source, *, declared: Collection[str], end: LogEnd, has_entry: Callable[[LedgerEntry], bool]
+    topic: TopicContext,
+    source: Source,
+    *,
+    declared: Collection[str],
+    end: LogEnd,
+    has_entry: Callable[[LedgerEntry], bool],
 ) -> None:
     """Reject the first load of a source in lakelog.toml if it has input that came from a source no longer listed.
 

@@ -32,7 +32,6 @@ from lakelog.storage.statement import small_statement
 if TYPE_CHECKING:
     from pyspark.sql import DataFrame
 
-    from lakelog.api.topic import Topic
 
 # The Arrow types that pyarrow and Spark read alike. Others, such as durations and nested types, are left to Spark.
 PLAIN_TYPES = (
@@ -63,7 +62,7 @@ READER_DEFAULTS = {
 }
 
 
-def append_parquet(topic: Topic, records: Any, token: SourceToken, epoch: int) -> Appended | None:
+def append_parquet(topic: TopicContext, records: Any, token: SourceToken, epoch: int) -> Appended | None:
     """Append Parquet files of one schema as they are. Return None for other input, or if Spark has to append them."""
     spark = topic.log.spark
     locations = list_paths(records)
@@ -115,7 +114,7 @@ def _read_plain_files(paths: Sequence[str], types: Types) -> list[Any] | None:
     return tables
 
 
-def append_few_rows(topic: Topic, rows: DataFrame, token: SourceToken, epoch: int) -> Appended | None:
+def append_few_rows(topic: TopicContext, rows: DataFrame, token: SourceToken, epoch: int) -> Appended | None:
     """Append rows that Spark converts and the driver can hold, in one job. Return None if Spark has to append them."""
     if not can_skip_spark(topic.spark, topic.bronze) or not PLAIN_SPARK_TYPES.issuperset(
         field.dataType.typeName() for field in rows.schema
@@ -132,7 +131,7 @@ def append_few_rows(topic: Topic, rows: DataFrame, token: SourceToken, epoch: in
 
 
 def _append_table(
-    topic: Topic, rows: Any, token: SourceToken, epoch: int, *, files: Mapping[str, int] | None = None
+    topic: TopicContext, rows: Any, token: SourceToken, epoch: int, *, files: Mapping[str, int] | None = None
 ) -> Appended | None:
     import pyarrow
 
@@ -147,7 +146,7 @@ def _append_table(
         return _pass_to_spark(topic, error)
 
 
-def _pass_to_spark(topic: Topic, error: Exception) -> Appended | None:
+def _pass_to_spark(topic: TopicContext, error: Exception) -> Appended | None:
     # The token makes a second attempt safe, even if the outcome of this one is unknown.
     logging.getLogger("lakelog").debug("%s: appending through Spark: %s", topic.name, error)
     return None

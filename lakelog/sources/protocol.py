@@ -25,7 +25,7 @@ from lakelog.sources.remainder import Remainder
 if TYPE_CHECKING:
     from pyspark.sql import SparkSession
 
-    from lakelog.api.topic import Topic
+    from lakelog.api.binding.context import TopicContext
     from lakelog.comparison.differences import Differences
     from lakelog.log.stored_rows import LedgerRow
     from lakelog.model.topic_log import TopicLog
@@ -184,19 +184,19 @@ class Source(ABC):
         """
         return {}
 
-    def explain_differences(self, topic: Topic, differences: Differences) -> list[str]:
+    def explain_differences(self, topic: TopicContext, differences: Differences) -> list[str]:
         """Return a warning for each setting that may be why the topic differs from another job's table."""
         return []
 
-    def open_replay(self, topic: Topic) -> Replay | None:
+    def open_replay(self, topic: TopicContext) -> Replay | None:
         """Return the source's past events for an adopted topic, or None if the source has only current rows."""
         return None
 
     @abstractmethod
-    def check(self, topic: Topic) -> None:
+    def check(self, topic: TopicContext) -> None:
         """Raise the error that would keep `append` from starting. Append no records."""
 
-    def find_backlog(self, topic: Topic) -> Backlog | None:
+    def find_backlog(self, topic: TopicContext) -> Backlog | None:
         """Find what is new without Spark, or return None if only `append` can tell. Write nothing.
 
         Raises:
@@ -212,7 +212,7 @@ class Source(ABC):
         """Return a source that leaves what arrives from now on to a later run. Its field ``pinned`` has the limit."""
         return self
 
-    def measure_backlog(self, topic: Topic) -> Backlog | None:
+    def measure_backlog(self, topic: TopicContext) -> Backlog | None:
         """Measure for a report how far the topic is behind, without Spark. Unlike `find_backlog`, it may estimate."""
         return self.find_backlog(topic)
 
@@ -220,7 +220,7 @@ class Source(ABC):
         """Count the items that are known to have arrived after an append, given its `Taken` as a dictionary."""
         return 0
 
-    def find_remainder(self, topic: Topic) -> Remainder:
+    def find_remainder(self, topic: TopicContext) -> Remainder:
         """Find what the source would deliver to a replacement of the topic. Write nothing.
 
         The default fits a source of current rows, such as a database: a row that it no longer has is a delete.
@@ -261,7 +261,7 @@ class Source(ABC):
         return None
 
     @abstractmethod
-    def append(self, topic: Topic, on_progress: ProgressCallback = ignore_progress) -> Taken:
+    def append(self, topic: TopicContext, on_progress: ProgressCallback = ignore_progress) -> Taken:
         """Append what is new.
 
         Raises:

@@ -7,8 +7,9 @@ from collections.abc import Collection, Mapping, Sequence
 from dataclasses import dataclass, field
 from typing import TYPE_CHECKING
 
-from lakelog.api.base_lake import BaseLake
-from lakelog.api.topic import Topic
+from lakelog.api.binding.context import TopicContext
+from lakelog.api.binding.lake_context import LakeContext
+from lakelog.api.operations.appending.append import append_input
 from lakelog.errors import NOTHING_WRITTEN, InvalidRequest, Refused
 from lakelog.ingest.inputs.flattening import has_flat_columns
 from lakelog.ingest.messages.decoding import Decoding
@@ -82,7 +83,7 @@ class BatchAppender:
         spark = batch.sparkSession
         mapping = RowMapping.of(self.select, self.where, self.delete_when, self.preset, self.partial, self.ignore_nulls)
         entry = LedgerEntry(f"batch {number}", 0, "", more=StreamingBatch(number).encode())
-        topic = BaseLake(spark, self.root).topic(self.topic)
+        topic = LakeContext.open(spark, self.root).open_registered(self.topic)
         query = f"stream {read_query_id(spark, self.checkpoint)}"
         source: DataFrame | KafkaRecords = batch
         if self.decode:
@@ -91,10 +92,10 @@ class BatchAppender:
             flat = has_flat_columns(batch, topic.types, mapped=mapping.transforms)
             source = batch.drop("_partition" if flat else "partition")
         require_not_rewound(topic, query, number)
-        topic.append(source, token=SourceToken.of(query, [entry]), **mapping.arguments())
+        append_input(topic, source, token=SourceToken.of(query, [entry]), mapping=mapping)
 
 
-def require_not_rewound(topic: Topic, query: str, number: int) -> None:
+def require_not_rewound(topic: TopicContext, query: str, number: int) -> None:
     """Reject a batch while earlier batches are in the quarantine after a restore. The query will not resend them.
 
     Cost: One metadata query. If a restore removed batches, a second one and at most one small Spark job.
@@ -119,7 +120,7 @@ def require_not_rewound(topic: Topic, query: str, number: int) -> None:
         )
 
 
-def _find_quarantined_batches(topic: Topic, missing: Mapping[int, Sequence[LedgerRow]]) -> list[int]:
+def _find_quarantined_batches(topic: TopicContext, missing: Mapping[int, Sequence[LedgerRow]]) -> list[int]:
     """Return the batches that still have quarantined records, given each batch's withdrawn ledger entries."""
     ranges = [
         (number, index, first, end, begun, ended)

@@ -27,13 +27,15 @@ from lakelog.storage import table_properties
 if TYPE_CHECKING:
     from pyspark.sql.types import DataType
 
-    from lakelog.api.topic import Topic
+    from lakelog.api.binding.context import TopicContext
 
 
-def report_transform(topic: Topic, transform: Transform, appended: Appended, returned: Returned) -> TransformedAppend:
+def report_transform(
+    topic: TopicContext, transform: Transform, appended: Appended, returned: Returned
+) -> TransformedAppend:
     """Add what the function did to the result of its append. Cost: none, but one commit with a warning."""
     result = TransformedAppend(**vars(appended), rows_in=returned.rows_in, rows_out=returned.rows_out)
-    properties = topic._context.properties
+    properties = topic.properties
     if TAKEOVER not in properties or topic.config.text(UNKNOWN_COLUMNS) != "ignore":
         return result
     mentioned = UNSTORED_COLUMNS.read(properties, topic.name)
@@ -56,7 +58,7 @@ def _declare(columns: Mapping[str, DataType]) -> str:
     )
 
 
-def _describe_ignored(topic: Topic, transform: Transform, columns: Mapping[str, DataType]) -> str:
+def _describe_ignored(topic: TopicContext, transform: Transform, columns: Mapping[str, DataType]) -> str:
     value = _declare({**flatten_type("value", topic.types.value), **columns})
     fix = choose_source_hint(
         f"call lake.topic({topic.name!r}).configure(value={value!r})",

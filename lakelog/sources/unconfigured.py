@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 
-from lakelog.api.topic import Topic
+from lakelog.api.binding.context import TopicContext
 from lakelog.errors import NOTHING_WRITTEN, InvalidConfig
 from lakelog.log import ledger
 from lakelog.metadata.tail import read_log_end
@@ -14,7 +14,7 @@ from lakelog.sources.configured import SOURCE_TYPES, Lookup
 SOURCE_PREFIXES = tuple(f"{kind} " for kind in SOURCE_TYPES)
 
 
-def require_configured(topic: Topic, lookup: Lookup) -> None:
+def require_configured(topic: TopicContext, lookup: Lookup) -> None:
     """Reject an unconfigured topic that was loaded from sources. An explicit ``sources = []`` is accepted."""
     if lookup.missing is None:
         return

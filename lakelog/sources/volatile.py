@@ -35,18 +35,18 @@ from lakelog.storage import frames
 if TYPE_CHECKING:
     from pyspark.sql import DataFrame, SparkSession
 
-    from lakelog.api.topic import Topic
+    from lakelog.api.binding.context import TopicContext
 
 # How many inputs are opened to find one with a row that `select` applies to.
 MAX_INPUTS = 3
 
 
-def find_scope(topic: Topic, sources: Sequence[Source], ignored: IgnoredColumns | None = None) -> Scope:
+def find_scope(topic: TopicContext, sources: Sequence[Source], ignored: IgnoredColumns | None = None) -> Scope:
     """Return what a comparison leaves out under a list, by default the stored one. Writes nothing.
 
     The sources are examined unless the list has their proposals, because their input may be gone by now.
     """
-    ignored = ignored or IgnoredColumns.parse(topic._context.properties)
+    ignored = ignored or IgnoredColumns.parse(topic.properties)
     # The table can get a default at any time, and reading that costs no Spark job.
     ignored = propose_columns(topic, () if ignored.is_proposed else sources, ignored)
 
@@ -72,15 +72,15 @@ def _may_skip_records(source: Source) -> bool:
     return source.KIND == "jdbc" or (source.KIND == "kafka" and source.transform is not None)
 
 
-def store_columns(topic: Topic, ignored: IgnoredColumns) -> None:
+def store_columns(topic: TopicContext, ignored: IgnoredColumns) -> None:
     """Make a list the topic's own, unless it is that already."""
-    if ignored != IgnoredColumns.parse(topic._context.properties):
+    if ignored != IgnoredColumns.parse(topic.properties):
         ignored.store(topic.log)
         topic.refresh()
 
 
 def propose_columns(
-    topic: Topic, sources: Sequence[Source], ignored: IgnoredColumns, replays: Mapping[str, Replay] | None = None
+    topic: TopicContext, sources: Sequence[Source], ignored: IgnoredColumns, replays: Mapping[str, Replay] | None = None
 ) -> IgnoredColumns:
     """Add the sources' volatile columns to a list, and the kept columns whose defaults read the clock.
 
@@ -136,13 +136,13 @@ def _guess_without_rows(source: Source, types: Types) -> dict[str, str]:
     return {name: VOLATILE for name in list_names("value", types.value) if name.lower() in traced}
 
 
-def _open_events(topic: Topic, source: Source, replay: Replay) -> Iterator[TabularInput | RecordSource]:
+def _open_events(topic: TopicContext, source: Source, replay: Replay) -> Iterator[TabularInput | RecordSource]:
     for records, options, _ in replay.read(replay.end):
         sample = replace(records, max_rows=SAMPLE_ROWS) if isinstance(records, Deliveries) else records
-        yield open_source(topic._context, sample, options, source.mapping)
+        yield open_source(topic, sample, options, source.mapping)
 
 
-def _read_input(topic: Topic, sources: Sequence[Source], types: Types, names: Sequence[str]) -> DataFrame | None:
+def _read_input(topic: TopicContext, sources: Sequence[Source], types: Types, names: Sequence[str]) -> DataFrame | None:
     """See `Scope.read_input`. Cost: reads and transforms everything that the sources still have."""
     value = F.struct(*[F.col("value")[name].alias(name) for name in names]).alias("value")
     log = replace(topic.log, types=types)
@@ -152,7 +152,7 @@ def _read_input(topic: Topic, sources: Sequence[Source], types: Types, names: Se
             replay = source.open_replay(topic)
             parts = []
             for records, options, _ in replay.read_all() if replay else ():
-                opened = open_source(topic._context, records, options, source.mapping, types)
+                opened = open_source(topic, records, options, source.mapping, types)
                 rows = parse_input(log, opened, source.mapping, "ignore")[1].rows
                 parts.append(
                     rows.filter("problem IS NULL AND value IS NOT NULL AND NOT tombstone").select("key", value)

@@ -8,6 +8,7 @@ import pytest
 from pyspark.sql import functions as F
 
 from lakelog import GateFailed, InvalidRequest, Lake
+from lakelog.api.binding.access import get_context
 from lakelog.job import entry
 from lakelog.model.topic_properties import IGNORED_COLUMNS
 from lakelog.storage import table_properties
@@ -258,4 +259,4 @@ def test_bad_requests_store_nothing(lake, spark, tmp_path):
     with pytest.raises(InvalidRequest, match="without a source"):
         lake.adopt("u", tmp_path / "theirs", key_columns="id", ignore_columns="qty")
     topic.refresh()
-    assert IGNORED_COLUMNS not in topic._context.properties
+    assert IGNORED_COLUMNS not in get_context(topic).properties

@@ -10,6 +10,9 @@ import pytest
 from pyspark.sql.types import StringType
 
 from lakelog import Conflict, Damaged, InvalidConfig, InvalidRequest, Lake, LogIncomplete, Refused, Topic, TopicNotFound
+from lakelog.api.binding.access import get_context
+from lakelog.api.binding.context import TopicContext
+from lakelog.api.operations.topics import configuration
 from lakelog.maintenance import create
 from lakelog.model.records import Types
 from lakelog.storage import table_properties
@@ -71,14 +74,14 @@ def test_rule_change_can_always_be_reverted(lake: Lake, monkeypatch: pytest.Monk
         topic.append([{"key": "a", "value": "1"}, {"key": "b", "value": "1"}, {"key": "a", "value": "2"}])
         topic.roll()
         topic.append([{"key": "c", "value": "1"}])
-    original = Topic.require_whole_for
+    original = configuration.validate_lake_defaults
 
-    def then_cleaned(topic: Topic, after: dict[str, str]) -> None:
+    def then_cleaned(topic: TopicContext, after: dict[str, str]) -> None:
         original(topic, after)
-        assert topic.clean(force=True).records == 1
+        assert Topic(topic).clean(force=True).records == 1
 
     with monkeypatch.context() as patch:
-        patch.setattr(Topic, "require_whole_for", then_cleaned)
+        patch.setattr(configuration, "validate_lake_defaults", then_cleaned)
         lake.configure({"log.cleaner.compaction.strategy": "timestamp"})
     topic = lake.topic("t")
     topic.append([{"key": "b", "value": "2"}])
@@ -127,7 +130,7 @@ def impatient(monkeypatch: pytest.MonkeyPatch) -> None:
 @pytest.mark.usefixtures("impatient")
 def test_create_completes_unregistered_topic(lake: Lake) -> None:
     topic = lake.create_topic("t")
-    lake._context.table.register_topic("t", None)
+    get_context(lake).table.register_topic("t", None)
     assert lake.topics() == []
     with pytest.raises(TopicNotFound, match="Repeat its creation to complete the topic"):
         lake.topic("t")
@@ -148,7 +151,7 @@ def test_first_log_defines_topic(lake: Lake) -> None:
     assert create.create_log(lake.spark, lake.root, "t", types, partitions=2, settings={}, now=1)
     assert not create.create_log(lake.spark, lake.root, "t", types, partitions=3, settings={}, now=1)
     with pytest.raises(Damaged, match="latest table of another log"):
-        lake._context.open_topic("t").merge()
+        Topic(get_context(lake).open_topic("t")).merge()
     with pytest.raises(InvalidRequest, match="already exists"):
         lake.create_topic("t", key="INT", value="a INT")
     topic = lake.topic("t")
@@ -205,7 +208,7 @@ def test_delete_removes_partial_topics(lake: Lake) -> None:
     shutil.rmtree(lake.topic("t").bronze.path or "")
     (Path(lake.topic("u").bronze.path or "") / "_delta_log" / f"{0:020}.json").unlink()
     # Simulate an interrupted creation: the log exists but is not registered.
-    lake._context.table.register_topic("v", None)
+    get_context(lake).table.register_topic("v", None)
     shutil.rmtree(Path(lake.root) / "v" / "silver")
     for name, left in (("t", ["silver"]), ("u", ["bronze", "silver"]), ("v", ["bronze"])):
         planned = lake.delete_topic(name, dry_run=True)

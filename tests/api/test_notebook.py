@@ -2,7 +2,6 @@
 
 import datetime
 import inspect
-import pydoc
 import re
 from dataclasses import replace
 
@@ -41,11 +40,6 @@ def test_help_lists_every_method_under_one_task(owner):
     listing = re.sub(r"[A-Z][\w ]*:", "", inspect.getdoc(owner).partition("Methods by task:")[2])
     members = inspect.getmembers(owner, lambda member: inspect.isfunction(member) or isinstance(member, property))
     assert sorted(re.findall(r"\w+", listing)) == [name for name, _ in members if not name.startswith("_")]
-
-
-def test_internals_are_hidden_but_work():
-    assert "require_whole_for" not in pydoc.render_doc(Topic)
-    assert callable(Topic.require_whole_for)
 
 
 def test_results_print_their_main_fields():

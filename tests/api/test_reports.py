@@ -9,6 +9,7 @@ import pytest
 from deltalake import CommitProperties, DeltaTable
 
 from lakelog import InvalidRequest, Lake
+from lakelog.api.binding.access import get_context
 from lakelog.api.binding.warning_log import print_warnings
 from lakelog.errors import Damaged
 from tests.compatibility.release_8a4dbb1 import ARCHIVE, list_sources
@@ -106,4 +107,4 @@ def test_a_late_dump_is_rejected_as_a_hazard(root, tmp_path):
     topic = Lake(root).topic("prices")
     (source,) = list_sources(tmp_path, topic)
     with pytest.raises(InvalidRequest, match=r"dump7\.csv arrived after dump9\.csv"):
-        source.append(topic)
+        source.append(get_context(topic))

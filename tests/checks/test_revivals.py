@@ -5,6 +5,7 @@ import json
 import pytest
 
 from lakelog import InvalidRequest, Lake
+from lakelog.api.binding.access import get_context
 from lakelog.checks.revivals import SKIPPED, UNKNOWN_VERSION
 from lakelog.sources.append import append_from
 from lakelog.sources.files.directory import DirectorySource
@@ -35,7 +36,7 @@ def deliver(folder, *changes):
 
 
 def load(topic, folder):
-    (taken,) = append_from(topic, [DirectorySource(str(folder))])
+    (taken,) = append_from(get_context(topic), [DirectorySource(str(folder))])
     return {text: count for batch in taken.batches for text, count in batch.warnings.items()}
 
 

@@ -8,6 +8,7 @@ import pytest
 from pyspark.sql import functions as F
 
 from lakelog import InvalidRequest, Lake
+from lakelog.api.binding.access import get_context
 from lakelog.job.entry import main as run_job
 from lakelog.model.mapping import RowMapping
 from lakelog.model.transform import Transform
@@ -135,7 +136,7 @@ def test_a_dropped_delete_stops_only_if_its_key_may_stay_live(lake, tmp_path, mo
         source = DirectorySource(
             str(tmp_path / folder), transform=transform, mapping=RowMapping(delete_when="op = 'D'")
         )
-        return append_from(topic, [source])[0]
+        return append_from(get_context(topic), [source])[0]
 
     assert not load("unknown", keep_positive, "9,,2,D", "3,1,2,U").warnings
     assert not load("superseded", keep_newest, "2,5,3,U", "2,,2,D").warnings
@@ -154,7 +155,7 @@ def test_a_tie_stops_only_if_its_rows_differ_and_would_win(lake, spark, tmp_path
         spark.createDataFrame(list(rows), "id INT, v STRING, at INT").write.format("delta").mode("append").save(
             source.table
         )
-        return append_from(topic, [source])[0]
+        return append_from(get_context(topic), [source])[0]
 
     equal = [(1, "paid", 1), (1, "paid", 1)]
     superseded = [(2, "paid", 1), (2, "pending", 1), (2, "sent", 2)]

@@ -14,6 +14,7 @@ import typer
 from pyspark.sql import SparkSession
 
 from lakelog import Lake
+from lakelog.api.binding.access import get_context
 from lakelog.cli.console.failure import UsageError
 from lakelog.cli.main import app
 from lakelog.model import hints
@@ -261,7 +262,7 @@ def test_advice_is_followed(here: Path, cli: Cli, spark: SparkSession) -> None:
     assert cli("verify orders").code == 0
 
     # An interrupted creation: the log exists, but the topic is not registered.
-    lake._context.table.register_topic("prices", None)
+    get_context(lake).table.register_topic("prices", None)
     unlisted = cli("read prices")
     assert unlisted.code == 5
     assert "its creation to complete the topic, or run `lakelog topic delete prices` to remove it" in unlisted.err

@@ -6,6 +6,7 @@ from dataclasses import replace
 import pytest
 
 from lakelog import Lake
+from lakelog.api.binding.access import get_context
 from lakelog.cli.console.status import describe_state, format_backlog, format_unpublished
 from lakelog.model.config import TopicConfig
 from lakelog.model.results import PublishedStatus, TopicStatus
@@ -51,7 +52,7 @@ def test_failed_run_keeps_the_last_success(folder, cli):
 
 def test_recorded_backlog_is_shown_without_the_configuration(folder):
     lake = Lake(folder / "lake")
-    freshness = read_freshness(lake, [lake.topic("prices")], {})["prices"]
+    freshness = read_freshness(get_context(lake), [get_context(lake.topic("prices"))], {})["prices"]
     measured_at = freshness.last_success_at.isoformat()
     assert freshness.backlog == [{"source": f"{folder}/in", "unit": "file", "count": 0, "measured_at": measured_at}]
 
@@ -66,7 +67,7 @@ def test_limit_makes_a_topic_stale(folder, monkeypatch, topic, later_ms, is_stal
     )
     now = Lake(folder / "lake").clock()
     lake = Lake(folder / "lake", clock=lambda: now + later_ms)
-    assert read_freshness(lake, [lake.topic(topic)], {})[topic].stale == is_stale
+    assert read_freshness(get_context(lake), [get_context(lake.topic(topic))], {})[topic].stale == is_stale
 
 
 @pytest.mark.parametrize(
@@ -88,7 +89,9 @@ def test_old_backlog_of_a_source_that_was_not_asked_is_marked(folder):
     now = Lake(folder / "lake").clock()
     lake = Lake(folder / "lake", clock=lambda: now + 3_600_000)
     cells = [
-        format_backlog(read_freshness(lake, [lake.topic("prices")], {"prices": sources})["prices"])
+        format_backlog(
+            read_freshness(get_context(lake), [get_context(lake.topic("prices"))], {"prices": sources})["prices"]
+        )
         for sources in ([], [DirectorySource(str(folder / "in"))])
     ]
     assert cells == ["0 at last run", "0"]

@@ -3,6 +3,7 @@
 import pytest
 
 from lakelog import Lake
+from lakelog.api.binding.access import get_context
 from lakelog.sources.append import append_from
 from tests.compatibility.release_8a4dbb1 import ARCHIVE, FIRST, list_sources, pairs
 from tests.compatibility.upgrading import open_upgraded
@@ -20,7 +21,7 @@ def folder(tmp_path):
 
 
 def load(folder, topic):
-    loaded = append_from(topic, list_sources(folder, topic))
+    loaded = append_from(get_context(topic), list_sources(folder, topic))
     topic.merge()
     return loaded
 
@@ -43,7 +44,7 @@ def test_opens_without_spark(folder, clock):
     ]
     assert pairs(shop.latest()) == pairs(shop.latest(fresh=True)) == SHOP
     for topic in (orders, prices, shop):
-        assert {source.find_backlog(topic).items for source in list_sources(folder, topic)} == {0}
+        assert {source.find_backlog(get_context(topic)).items for source in list_sources(folder, topic)} == {0}
 
 
 @pytest.mark.long

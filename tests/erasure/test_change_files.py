@@ -8,6 +8,7 @@ import pytest
 from deltalake import DeltaTable
 from pyarrow import parquet
 
+from lakelog.api.binding.access import get_context
 from lakelog.erasure.change_files import strip_parquet
 from lakelog.sources.append import append_from
 from lakelog.sources.configured import parse_source
@@ -48,7 +49,7 @@ def test_readers_of_the_feed_get_the_key_and_a_filtering_topic_loses_the_row(lak
         "follower", key="mail STRING", value="id INT, rev INT", settings={"publish.table": True}
     )
     source = parse_source({"table": table, "removed_rows": "delete", "where": "mail != 'none'"}, "source", "/")
-    append_from(follower, [source])
+    append_from(get_context(follower), [source])
 
     people.erase(2)
     assert not [file for file in find_files_with(f"{lake.root}/people", "secret") if "_change_data" in file]
@@ -57,7 +58,7 @@ def test_readers_of_the_feed_get_the_key_and_a_filtering_topic_loses_the_row(lak
     changes = pyarrow.table(DeltaTable(table).load_cdf(starting_version=0).read_all()).to_pylist()
     assert [(row["id"], row["mail"]) for row in changes if row["_change_type"] == "delete"] == [(2, None)]
 
-    append_from(follower, [source])
+    append_from(get_context(follower), [source])
     follower.merge()
     follower.publish()
     assert read_published(follower) == [("one", 1, 1)]

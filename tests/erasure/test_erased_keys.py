@@ -5,6 +5,7 @@ import contextlib
 import pytest
 
 from lakelog import Lake, LakelogWarning
+from lakelog.api.binding.access import get_context
 from lakelog.latest.erasure.erased_keys import LEFT_OUT
 from lakelog.model.results.erasure import BROUGHT_BACK, OLD_RECORDS
 from lakelog.sources.append import append_from
@@ -61,7 +62,7 @@ def test_full_reads_of_a_delta_table_leave_the_key_out(lake, tmp_path, feed):
         rows.write.format("delta").option("delta.enableChangeDataFeed", feed).mode("overwrite").save(path)
         is_first = email == "first"
         with contextlib.nullcontext() if is_first else pytest.warns(LakelogWarning, match="members lacks 1 erased key"):
-            (taken,) = append_from(topic, [TableSource(path, reload_without_feed=True)])
+            (taken,) = append_from(get_context(topic), [TableSource(path, reload_without_feed=True)])
         assert (taken.records, OLD_RECORDS in taken.batches[0].warnings) == (1, is_first)
         assert read_rows(topic) == [(2, email)]
 

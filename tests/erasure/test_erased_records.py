@@ -3,6 +3,7 @@
 import pytest
 
 from lakelog import Lake, Refused
+from lakelog.api.binding.access import get_context
 from lakelog.checks.erased_native import format_keys
 from lakelog.checks.erased_records import MAY_BE_NEW
 from lakelog.latest.erasure import erased
@@ -35,7 +36,7 @@ def erase_with_nothing_waiting(topic, key, folder):
     """Erase a key, and load from an empty source, so that input which arrives later does not count as waiting."""
     topic.erase(key)
     (folder / "empty").mkdir()
-    append_from(topic, [DirectorySource(str(folder / "empty"))])
+    append_from(get_context(topic), [DirectorySource(str(folder / "empty"))])
 
 
 def delete_notes(lake):
@@ -121,17 +122,17 @@ def test_an_earlier_release_and_a_copy_keep_table_versions_out(lake, clock, tmp_
         lake.spark.createDataFrame(rows, "id INT, email STRING").write.format("delta").mode("append").save(source.table)
 
     commit((1, "one"))
-    append_from(topic, [source])
+    append_from(get_context(topic), [source])
     version = topic.merge().version
     commit((2, "secret"), (3, "three"))
-    append_from(topic, [source])
+    append_from(get_context(topic), [source])
     topic.erase(2)
     delete_notes(lake)
     clock.tick(1)
     topic.resume(accept=topic.restore(version).accept)
     commit((2, "new"))
     copy = lake.copy_topic("people", "copy")
-    append_from(copy, [source])
+    append_from(get_context(copy), [source])
     assert sorted(row["value"]["email"] for row in copy.read().collect()) == ["new", "one", "three"]
 
 
@@ -140,7 +141,7 @@ def test_a_copy_by_an_earlier_release_keeps_consumed_files_out_of_its_replacemen
     folder = tmp_path / "in"
     deliver(folder, "d1.csv", "1,one,1,I", "2,secret,1,I")
     original = lake.create_topic("original", key="id BIGINT", value="email STRING, rev BIGINT, op STRING")
-    append_from(original, [DirectorySource(str(folder))])
+    append_from(get_context(original), [DirectorySource(str(folder))])
     original.erase(2)
     clock.tick(1)
     lake.copy_topic("original", "people")
@@ -158,7 +159,7 @@ def test_a_whole_table_without_versions_warns_that_a_live_key_may_be_outdated(la
 
     def load(*rows):
         lake.spark.createDataFrame(rows, "id INT, email STRING").write.format("delta").mode("append").save(source.table)
-        (taken,) = append_from(topic, [source])
+        (taken,) = append_from(get_context(topic), [source])
         return taken.batches[0].warnings
 
     topic.append([{"id": 2, "email": "secret"}])
@@ -182,7 +183,7 @@ def test_an_erasure_during_a_load_applies_to_it(lake, tmp_path, monkeypatch):
     late = "2020-05-06T10:00:00.000001Z"
     deliver(tmp_path / "in", "d1.csv", f"2,secret,{late},1", f"2,secret,{late},invalid", f"1,one,{late},1")
     run_before_first_call(monkeypatch, log_append, "admit_and_commit", lambda: lake.topic("people").erase(2))
-    (taken,) = append_from(topic, [DirectorySource(str(tmp_path / "in"))])
+    (taken,) = append_from(get_context(topic), [DirectorySource(str(tmp_path / "in"))])
     assert (taken.records, taken.batches[0].warnings[OLD_RECORDS], topic.quarantined().count()) == (1, 2, 0)
     assert topic.append([{"id": 2, "email": "back", "rev": late, "op": 1}]).warnings == {BROUGHT_BACK: 1}
 
@@ -279,7 +280,7 @@ def test_versions_decide_in_a_whole_table_that_adds_a_column(lake, tmp_path):
     events = [(2, "secret", 1), (2, "secret", 2), (2, "secret", None), (2, "new", 3)]
     rows = lake.spark.createDataFrame(events, f"id INT, {value}").selectExpr("*", "1 AS extra")
     rows.write.format("delta").save(str(tmp_path / "events"))
-    (taken,) = append_from(topic, [TableSource(str(tmp_path / "events"))])
+    (taken,) = append_from(get_context(topic), [TableSource(str(tmp_path / "events"))])
     assert taken.batches[0].warnings[OLD_RECORDS] == 3
     assert [tuple(row["value"]) for row in topic.read().collect()] == [("new", 3, 1)]
 

@@ -3,6 +3,7 @@
 import pytest
 
 from lakelog import Lake
+from lakelog.api.binding.access import get_context
 from lakelog.sources.append import append_from
 from lakelog.sources.kafka.source import KafkaSource
 from lakelog.sources.table import TableSource
@@ -70,12 +71,12 @@ def test_the_next_run_reaches_the_sources_that_erase_does_not_know(lake, tmp_pat
 def create_people(lake, source, name="people"):
     settings = {"publish.table": True}
     topic = lake.create_topic(name, key="STRING", value="STRING", settings=settings)
-    lake._context.declared_sources[name] = [source]
+    get_context(lake).declared_sources[name] = [source]
     return topic
 
 
 def load(topic, source):
-    append_from(topic, [source])
+    append_from(get_context(topic), [source])
     topic.merge()
     return dict(topic.spark.read.format("delta").load(topic.publish().table).collect())
 

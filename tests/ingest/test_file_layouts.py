@@ -8,6 +8,7 @@ from deltalake import DeltaTable, write_deltalake
 from pyarrow import parquet
 
 from lakelog import InvalidRequest
+from lakelog.api.binding.access import get_context
 from lakelog.checks.key_updates import UNKNOWN_KEYS
 from lakelog.ingest.files import parquet as parquet_files
 from lakelog.ingest.files.detection import HeaderError, detect_csv_layout
@@ -101,7 +102,7 @@ def test_directory_source_with_partition_folders(lake, tmp_path):
         "depot=west/day=1/a.ndjson": '{"id":1,"stock":30}\n',
     }
     topic = lake.create_topic("stock", key="depot STRING, id BIGINT", value="stock BIGINT")
-    (loaded,) = append_from(topic, [DirectorySource(write(tmp_path / "in", files), recursive=True)])
+    (loaded,) = append_from(get_context(topic), [DirectorySource(write(tmp_path / "in", files), recursive=True)])
     assert read_rows(topic, "depot", "id", "stock") == [("north", 1, 10), ("south", 1, 20), ("west", 1, 30)]
     assert not loaded.warnings
 
@@ -116,9 +117,9 @@ def test_dms_directory_without_headers(lake, tmp_path):
     topic = lake.create_topic("vans", key="id BIGINT", value="name STRING, seats INT")
     source = DirectorySource(write(tmp_path / "in", files), recursive=True, mapping=DMS)
     with pytest.raises(InvalidRequest, match="their fields were taken as id, name, seats"):
-        append_from(topic, [source])
+        append_from(get_context(topic), [source])
     source = source.override({"columns": "id,name,seats"})
-    assert append_from(topic, [source])[0].warnings == {}
+    assert append_from(get_context(topic), [source])[0].warnings == {}
     expected = [(1, "Van Ace", 3), (3, "Van Gamma", 5), (4, None, None), (5, "NULL", None)]
     assert read_rows(topic, "id", "name", "seats") == expected
 
@@ -129,7 +130,7 @@ def test_dms_directory_without_headers(lake, tmp_path):
         tmp_path / "in", {"20260301-101500123.csv": "I,6,Van Zeta,1\nU,6,Van Zeta,2\nU,1,Van Ace,4\nU,7,Van Gamma,5\n"}
     )
     topic.configure({"input.hazards": "warn"})
-    warnings = " ".join(append_from(topic, [source])[0].warnings)
+    warnings = " ".join(append_from(get_context(topic), [source])[0].warnings)
     assert describe_removed_files() in warnings and f"{UNKNOWN_KEYS} For example: id=7." in warnings
 
 
@@ -186,5 +187,5 @@ def test_partial_updates_from_several_parquet_files(lake, tmp_path, monkeypatch,
 def test_dumps_load_by_the_numbers_in_their_names(lake, tmp_path):
     folder = write(tmp_path / "in", {f"dump{day}.csv": f"id,day\n1,{day}\n" for day in (9, 10)})
     topic = lake.create_topic("days", key="id INT", value="day INT")
-    (loaded,) = append_from(topic, [DirectorySource(folder, sync=True)])
+    (loaded,) = append_from(get_context(topic), [DirectorySource(folder, sync=True)])
     assert (read_rows(topic, "id", "day"), loaded.warnings) == ([(1, 10)], {})

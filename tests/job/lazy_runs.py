@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import os
 
+from lakelog.api.binding.access import get_context
 from lakelog.run import steps
 from lakelog.run.engines import Engines, open_native
 from lakelog.run.interrupt import Signals
@@ -18,7 +19,7 @@ def deliver(folder, name, *names):
 
 def run_lazily(lake, *sources):
     """Run the topic ``t`` as a new process would. Return the steps that did work, and whether Spark was asked for."""
-    engines, signals = Engines(open_native(lake.root, lake.clock), lambda: lake), Signals()
+    engines, signals = Engines(open_native(lake.root, lake.clock), lambda: get_context(lake)), Signals()
     request = RunRequest("t", sources, steps.NO_LOOKUP, QUIET, signals.as_error)
     (result,) = record(engines, [execute(engines, request, signals)], signals)
     assert (result.error, result.recorded) == (None, True)

@@ -10,6 +10,7 @@ import pyarrow
 from deltalake import write_deltalake
 
 from lakelog import Lake
+from lakelog.api.binding.access import get_context
 from lakelog.model.results import Run
 from lakelog.project.settings import Settings
 from lakelog.run.interrupt import Signals
@@ -25,7 +26,7 @@ def run(
 ) -> Run:
     """Run a topic that is configured with these sources. ``options`` are those of `RunOptions`."""
     settings = Settings(file=Path("lakelog.toml"), sources={name: tuple(sources)})
-    return start_run(lambda: settings, RunOptions(name, **options), Caller(signals), lake=lake)
+    return start_run(lambda: settings, RunOptions(name, **options), Caller(signals), lake=get_context(lake))
 
 
 def fail_to_start(root: str, name: str, error: BaseException, **options: Any) -> Run:

@@ -10,6 +10,7 @@ import pytest
 from deltalake import DeltaTable
 
 from lakelog import InvalidConfig, Lake
+from lakelog.api.binding.access import get_context
 from lakelog.job import entry
 from lakelog.metadata.pause import format_pause
 from lakelog.model.names import TableRef
@@ -72,7 +73,7 @@ def pause_prices():
 
 
 def hold_prices(lease_ms=lease.LEASE_MS):
-    lease.acquire(Lake(str(Path("lake").absolute())), "prices", "another run", lease_ms=lease_ms)
+    lease.acquire(get_context(Lake(str(Path("lake").absolute()))), "prices", "another run", lease_ms=lease_ms)
 
 
 @pytest.mark.parametrize(
@@ -96,7 +97,7 @@ def test_unknown_name_stops_apply_and_only_its_own_topic(read, cli):
     assert read == ["prices"]
     settings = load(environment={})
     with pytest.raises(InvalidConfig, match="after prises"):
-        apply_settings(settings.open_native(), settings, None, dry_run=True)
+        apply_settings(get_context(settings.open_native()), settings, None, dry_run=True)
 
 
 @pytest.mark.parametrize("parallel", [1, 4])

@@ -10,6 +10,7 @@ import pytest
 from deltalake import DeltaTable
 
 from lakelog import Conflict, Lake
+from lakelog.api.binding.access import get_context
 from lakelog.maintenance import small_files
 from lakelog.run.leases import lease, runs_table
 from lakelog.run.run import build_unstarted
@@ -22,10 +23,10 @@ from tests.sources.inputs import DAY
 
 
 def record_run(lake, topic, run_id):
-    held = lease.acquire(lake, topic, run_id)
+    held = lease.acquire(get_context(lake), topic, run_id)
     result = replace(build_unstarted(lake.root, topic, Conflict("x"), lake.clock(), run_id), lease=held.number)
-    assert runs_table.record(lake.root, [result], lease.get_session(lake)) is True
-    lease.compact_if_due(lake)
+    assert runs_table.record(lake.root, [result], get_context(lake).session) is True
+    lease.compact_if_due(get_context(lake))
     return held
 
 
@@ -69,9 +70,9 @@ def test_run_records_expire_on_spark(lake, clock, monkeypatch):
 
 
 def test_leases_of_several_topics_take_one_commit(stored):
-    busy, table = lease.acquire(stored, "b", "other"), f"{stored.root}/_lakelog/runs"
+    busy, table = lease.acquire(get_context(stored), "b", "other"), f"{stored.root}/_lakelog/runs"
     before = DeltaTable(table).version()
-    leases = lease.acquire_free(stored, {"a": "1", "b": "2", "c": "3"})
+    leases = lease.acquire_free(get_context(stored), {"a": "1", "b": "2", "c": "3"})
     assert (leases["a"].run, leases["b"], leases["c"].run) == ("1", busy, "3")
     assert DeltaTable(table).version() == before + 1
 
@@ -148,17 +149,17 @@ def test_small_files_of_the_quarantine_are_combined(lake, tmp_path, monkeypatch)
     for key in "ab":
         topic.append([make_record(key, -1)])
     monkeypatch.setattr(small_files, "MIN_SMALL_FILES", 2)
-    assert small_files.combine_small_files(topic.log, topic._context.prepare_write())["quarantine"][1] == 1
+    assert small_files.combine_small_files(topic.log, get_context(topic).prepare_write())["quarantine"][1] == 1
     assert topic.quarantined().count() == 2
 
 
 @pytest.mark.long
 def test_a_lease_through_spark_is_conditional_and_all_or_nothing(lake, monkeypatch):
     monkeypatch.setenv("LAKELOG_METADATA_READER", "spark")
-    lake._context.table.create()
-    run_before_first_call(monkeypatch, lease, "_try_insert", lambda: lease.acquire(lake, "b", "rival"))
+    get_context(lake).table.create()
+    run_before_first_call(monkeypatch, lease, "_try_insert", lambda: lease.acquire(get_context(lake), "b", "rival"))
 
-    leases = lease.acquire_free(lake, {"a": "1", "b": "2"})
+    leases = lease.acquire_free(get_context(lake), {"a": "1", "b": "2"})
 
     assert {topic: held.run for topic, held in leases.items()} == {"a": "1", "b": "rival"}
     table = DeltaTable(f"{lake.root}/_lakelog/runs")

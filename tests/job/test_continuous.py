@@ -15,6 +15,7 @@ from types import SimpleNamespace
 import pytest
 
 from lakelog import Damaged, GateFailed, InvalidRecords, InvalidRequest, Lake, NotReady
+from lakelog.api.binding.access import get_context
 from lakelog.ingest.values.conversion import build_type_error
 from lakelog.project.settings import load
 from lakelog.run import continuous, held_leases, restarts, steps
@@ -76,7 +77,7 @@ def loop(tmp_path, monkeypatch):
 
 def read_prices(folder):
     lake = Lake(folder / "lake")
-    return read_freshness(lake, [lake.topic("prices")], {})["prices"]
+    return read_freshness(get_context(lake), [get_context(lake.topic("prices"))], {})["prices"]
 
 
 @pytest.mark.parametrize(

@@ -16,6 +16,7 @@ import pytest
 from deltalake import DeltaTable
 
 from lakelog import Lake
+from lakelog.api.binding.access import get_context
 from lakelog.maintenance import maintain, small_files
 from lakelog.model.durations import parse_delta_interval_ms
 from lakelog.project.settings import load
@@ -147,7 +148,7 @@ def test_busy_cycles_collect_the_garbage_of_the_jvm_that_they_started(
         lambda: load(folder=tmp_path, environment={}),
         RunOptions(every="10 seconds"),
         Caller(),
-        lake=None if is_own_session else lake,
+        lake=get_context(None if is_own_session else lake),
     )
     counts = []
     for number, has_work in enumerate([True, False, True, False]):
@@ -189,7 +190,7 @@ def test_catalog_lake_follows_the_restore_and_erasure_of_another_process(spark, 
         (report,) = orders.lake.run(config, every="0.001 s", stop=Script(script()))
         assert report.error is None
         assert orders.read_published() == {1: "new", 3: "new"}
-        assert not read_freshness(orders.lake, [orders.topic], {})["orders"].running
+        assert not read_freshness(get_context(orders.lake), [get_context(orders.topic)], {})["orders"].running
 
 
 def test_dump_that_is_being_written_waits_for_its_end(spark, tmp_path, monkeypatch):
@@ -426,7 +427,7 @@ def test_process_follows_the_changes_of_another_and_stops_during_a_merge(spark, 
         assert "Traceback" not in service.log.read_text()
     finally:
         kill(service.process)
-    assert not read_freshness(lake, [topic], {})["files"].running
+    assert not read_freshness(get_context(lake), [get_context(topic)], {})["files"].running
     lake.run(config)
     assert sorted(read_published(tmp_path, "files")) == ["b", "d", "e"]
     assert topic.verify().problems == []

@@ -40,7 +40,7 @@ def toml(tmp_path, monkeypatch):
 
 
 def fake_lake(root, clock):
-    return SimpleNamespace(spark=None, has_session=False, root=root, clock=clock, topics=list)
+    return SimpleNamespace(spark=None, session=None, root=root, clock=clock, list_topics=list)
 
 
 @pytest.mark.long

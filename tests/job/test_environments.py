@@ -6,6 +6,7 @@ import shutil
 import pytest
 
 from lakelog import InvalidConfig, InvalidRequest, Lake
+from lakelog.api.binding.access import get_context
 from lakelog.project.settings import load
 from lakelog.sources import loaded_with
 from lakelog.sources.checkouts import keep_identities
@@ -134,7 +135,7 @@ def test_moved_checkout_continues_and_knows_how_rows_were_loaded(spark, tmp_path
         return folder / "lakelog.toml"
 
     def list_changes(folder, selected):
-        context = lake.topic("t")._context
+        context = get_context(lake.topic("t"))
         sources = load(config=str(declare(folder, selected))).sources["t"]
         changes = loaded_with.list_changes(context, keep_identities(context, sources))
         return [(change.option, change.before[-1]) for change in changes]

@@ -13,7 +13,9 @@ import pytest
 from deltalake import write_deltalake
 
 from lakelog import Damaged, InvalidRequest, Lake
-from lakelog.api.base_lake import system_clock
+from lakelog.api.binding.access import get_context
+from lakelog.api.binding.lake_context import system_clock
+from lakelog.api.operations.recovery.integrity import require_whole
 from lakelog.cli.console.failure import convert_failure
 from lakelog.job.commands.flags import RepairFlags
 from lakelog.recovery.repair import damage, lost_tables
@@ -37,7 +39,7 @@ def read_state(cli, lake) -> str:
 def record_run(lake, name: str, *, ahead_ms: int = 0, fails: bool = False, starts: bool = True) -> None:
     lake.clock.now = system_clock() + ahead_ms
     run = build_unstarted(lake.root, "orders", InvalidRequest("no"), lake.clock(), name)
-    run = replace(run, lease=lease.acquire(lake, "orders", name).number if starts else None)
+    run = replace(run, lease=lease.acquire(get_context(lake), "orders", name).number if starts else None)
     run = run if fails else replace(run, outcome="done", error=None, exit_code=0)
     assert runs_table.record(lake.root, [run], None) is True
 
@@ -74,12 +76,12 @@ def test_run_report_shows_that_a_table_is_lost(stored, monkeypatch, count, table
     for folder in (table, "_lakelog/locks"):
         shutil.rmtree(Path(stored.root, folder))
     for identity, number in (("a replaced topic", 1), (orders.uuid, 0), (orders.uuid, 1)):
-        orders.require_whole()
+        require_whole(get_context(orders))
         run = build_unstarted(stored.root, "orders", InvalidRequest("no"), stored.clock())
         run = replace(run, counts={"appended": 5, count: number}, schedule={"properties": {IDENTITY: identity}})
         runs_table.record(stored.root, [run], None)
     with pytest.raises(Damaged, match=f"{table} is missing"):
-        orders.require_whole()
+        require_whole(get_context(orders))
 
 
 @pytest.mark.parametrize("release", ["8a4dbb1", "1167e8dd", "5fa898eb", "c4261baf"])
@@ -89,7 +91,7 @@ def test_lake_of_an_earlier_release_is_not_damaged(release, tmp_path):
     assert damage.find_damage(None, root, None) == {}
     lake = Lake(root)
     for name in lake.topics():
-        lake.topic(name).require_whole()
+        require_whole(get_context(lake.topic(name)))
 
 
 def test_shared_loss_uses_up_the_confirmation(stored, monkeypatch):

@@ -12,6 +12,7 @@ import pytest
 from deltalake import DeltaTable
 
 from lakelog import Lake
+from lakelog.api.binding.access import get_context
 from lakelog.run import steps
 from lakelog.run.engines import Engines
 from lakelog.run.interrupt import Signals
@@ -48,7 +49,7 @@ def keep(
 ) -> list[tuple[int, int]]:
     """Run the heartbeat for ``seconds`` or until there are ``leases`` rows, and return the rows."""
     with heartbeat.keep_alive(
-        SimpleNamespace(root=str(root), clock=Clock(rate), has_session=False), own_lease, lease_ms=200
+        SimpleNamespace(root=str(root), clock=Clock(rate), session=None), own_lease, lease_ms=200
     ):  # type: ignore[arg-type]
         until = time.monotonic() + seconds
         while len(rows(root)) < leases and time.monotonic() < until:
@@ -123,6 +124,6 @@ def test_step_without_progress_keeps_lease(lake: Lake, monkeypatch: pytest.Monke
     monkeypatch.setitem(steps.STEPS, "merge", merge)
     signals = Signals()
     request = RunRequest("orders", (), steps.NO_LOOKUP, QUIET, signals.as_error, lease_ms=2_000)
-    report = execute(Engines.of(lake), request, signals)
+    report = execute(Engines.of(get_context(lake)), request, signals)
     assert (report.exit_code, report.lease) == (0, 1), report.error
     assert len(set(seen)) >= 3 and seen == sorted(seen)

@@ -10,6 +10,7 @@ import pytest
 from deltalake import DeltaTable
 
 from lakelog import InvalidConfig, InvalidRecords, Lake
+from lakelog.api.binding.access import get_context
 from lakelog.project.settings import Settings
 from lakelog.run import run_all, steps
 from lakelog.run.workload import is_little_work
@@ -77,7 +78,7 @@ def test_java_is_tuned_for_a_brief_run_up_to_about_a_million_rows(tmp_path, name
     with (tmp_path / "in" / name).open("wb") as file:
         file.truncate(megabytes * 1_000_000)
     sources = {"prices": [DirectorySource(str(tmp_path / "in"))]}
-    assert is_little_work(Lake(tmp_path / "lake"), Settings(), sources) == expected
+    assert is_little_work(get_context(Lake(tmp_path / "lake")), Settings(), sources) == expected
 
 
 @pytest.mark.long

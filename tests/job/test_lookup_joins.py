@@ -9,6 +9,7 @@ import pytest
 from deltalake import write_deltalake
 
 from lakelog import InvalidConfig, Lake, LakelogError
+from lakelog.api.binding.access import get_context
 from lakelog.run import steps
 from lakelog.sources.configured import parse_source
 from tests.ingest.transforms.shop import read_table, write
@@ -108,4 +109,4 @@ def test_kafka_leaves_later_messages_to_the_next_run(lake, spark, tmp_path):
         produce(broker, "orders", [Message(0, b"1", b"a")])
         pinned = source.pin(lambda: spark)
         produce(broker, "orders", [Message(0, b"2", b"b"), Message(1, b"3", b"c")])
-        assert [item.append(topic).records for item in (pinned, source, pinned)] == [1, 2, 0]
+        assert [item.append(get_context(topic)).records for item in (pinned, source, pinned)] == [1, 2, 0]

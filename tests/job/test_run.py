@@ -14,6 +14,7 @@ import pytest
 from prometheus_client.utils import floatToGoString
 
 from lakelog import Conflict, Damaged, InvalidRequest, Lake, LakelogWarning
+from lakelog.api.binding.access import get_context
 from lakelog.model.results import Finding, Run, Verdict
 from lakelog.model.retry import Attempts
 from lakelog.model.warning import log_warning
@@ -161,7 +162,8 @@ def test_audit_error_names_blocking_rules(
         7,
     )
     monkeypatch.setattr(steps.suite_loader, "load_gate_suite", lambda log, door: door)
-    topic: Any = SimpleNamespace(name="orders", log=SimpleNamespace(root="/lake"), check=lambda: verdict)
+    topic: Any = SimpleNamespace(name="orders", log=SimpleNamespace(root="/lake"))
+    monkeypatch.setattr(steps, "audit_topic", lambda context: verdict)
     checked = steps.check(steps.RunContext(topic, []), lambda done, of: None)
     assert checked.error is not None
     assert (checked.outcome, checked.error.name, checked.error.exit_code) == ("failed", name, 3)
@@ -254,7 +256,7 @@ def test_one_run_per_topic(lake: Lake, clock: Clock, monkeypatch: pytest.MonkeyP
     assert (run(lake, "other").lease, run(lake, "orders").lease) == (1, 2)
 
     # An unreleased lease ends when it expires, or at once if its local process has exited.
-    lease.acquire(lake, "orders", "lost")
+    lease.acquire(get_context(lake), "orders", "lost")
     assert run(lake, "orders").exit_code == 75
     clock.tick(lease.LEASE_MS)
     assert run(lake, "orders").lease == 4
@@ -262,29 +264,29 @@ def test_one_run_per_topic(lake: Lake, clock: Clock, monkeypatch: pytest.MonkeyP
     monkeypatch.setattr(
         lease.LeaseHolder, "here", classmethod(lambda kind: kind(here.host, here.pid, here.machine, "another start"))
     )
-    lost = lease.acquire(lake, "orders", "killed")
+    lost = lease.acquire(get_context(lake), "orders", "killed")
     monkeypatch.undo()
     with pytest.raises(Conflict) as elsewhere:
         monkeypatch.setattr("lakelog.run.leases.holder._read_machine_id", lambda: "another machine")
-        lease.acquire(lake, "orders", "mine")
+        lease.acquire(get_context(lake), "orders", "mine")
     assert elsewhere.value.details["host"] == here.host
     monkeypatch.undo()
     assert run(lake, "orders").lease == lost.number + 1 == 6
 
     # If a renewal hits a conflict, the run continues and retries later.
-    own_lease = lease.acquire(lake, "other", "long")
+    own_lease = lease.acquire(get_context(lake), "other", "long")
     clock.tick(lease.LEASE_MS // 2)
     monkeypatch.setattr(tables, "append", conflict)
-    assert lease.renew_if_due(lake, own_lease) == own_lease
+    assert lease.renew_if_due(get_context(lake), own_lease) == own_lease
     monkeypatch.undo()
-    assert lease.renew_if_due(lake, own_lease).until == clock.now + lease.LEASE_MS
+    assert lease.renew_if_due(get_context(lake), own_lease).until == clock.now + lease.LEASE_MS
 
     # A run stops when another has taken over its expired lease.
-    own_lease = lease.acquire(lake, "orders", "slow")
+    own_lease = lease.acquire(get_context(lake), "orders", "slow")
     clock.tick(lease.LEASE_MS + 1)
     assert run(lake, "orders").lease == 8
     with pytest.raises(Conflict) as taken_over:
-        lease.renew_if_due(lake, own_lease)
+        lease.renew_if_due(get_context(lake), own_lease)
     assert (taken_over.value.name, taken_over.value.details["lease"]) == ("LEASE_LOST", 8)
 
 

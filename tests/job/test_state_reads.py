@@ -7,6 +7,7 @@ import math
 import pytest
 
 from lakelog import Lake
+from lakelog.api.binding.access import get_context
 from lakelog.log import guard, ledger
 from lakelog.metadata import segments
 from lakelog.metadata.tail import read_log_end
@@ -89,7 +90,7 @@ def test_values_that_are_handed_on_equal_those_in_the_tables(catalog, clock, tmp
         for number, (elapsed_ms, keys) in enumerate([(0, range(8)), (1000, [1]), (6000, range(4))]):
             clock.tick(elapsed_ms)
             orders.deliver(f"{number}.csv", dict.fromkeys(keys, "new"))
-            source.append(orders.topic)
+            source.append(get_context(orders.topic))
         with monkeypatch.context() as patch:
             patch.setattr("lakelog.storage.reader.SparkReader.select", lambda *args: pytest.fail("read the log"))
             handed_on = read_state()
@@ -118,7 +119,7 @@ def test_later_runs_see_the_restore_and_revert_of_another_process(orders):
 def test_a_file_that_another_process_loads_meanwhile_is_loaded_once(orders, monkeypatch):
     def load():
         with act_as_another_process():
-            DirectorySource(str(orders.inbox)).append(orders.topic)
+            DirectorySource(str(orders.inbox)).append(get_context(orders.topic))
 
     orders.deliver("2.csv", {2: "paid"})
     run_before_first_call(monkeypatch, guard, "insert", load)

@@ -12,7 +12,7 @@ import psutil
 import pytest
 
 from lakelog import Lake
-from lakelog.api.base_lake import system_clock
+from lakelog.api.binding.lake_context import system_clock
 from lakelog.run.held_leases import LEASE_MS
 from lakelog.run.leases.holder import LeaseHolder
 from tests.cluster import test_s3_run as s3

@@ -9,6 +9,7 @@ from pathlib import Path
 import pytest
 
 from lakelog import Lake
+from lakelog.api.binding.access import get_context
 from lakelog.lake import notebook
 from lakelog.quality import engine, library
 from lakelog.run import engines, steps
@@ -79,7 +80,7 @@ def test_overlapping_checks_restore_the_warning_filters_and_log_levels(monkeypat
 @pytest.mark.long
 @pytest.mark.classic("Spark Connect has an active session for each thread")
 def test_threads_neither_keep_a_temporary_setting_nor_displace_the_active_session(spark, lake):
-    shared = Engines.of(lake)
+    shared = Engines.of(get_context(lake))
     shared.parallel = 2
     seen = []
 
@@ -97,7 +98,7 @@ def test_threads_neither_keep_a_temporary_setting_nor_displace_the_active_sessio
 
 @pytest.mark.long
 def test_each_thread_has_a_session_of_its_own(lake):
-    shared = Engines.of(lake)
+    shared = Engines.of(get_context(lake))
     both_work = threading.Barrier(2, timeout=60)
     sessions = set()
     shared.begin_run(2)

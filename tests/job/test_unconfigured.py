@@ -39,7 +39,7 @@ def test_lookup_explains_missing_configuration(tmp_path: Path, monkeypatch: pyte
     )
     assert [settings.lookup(name).missing for name in ("oders", "empty")] == [None, None], "an empty section counts"
 
-    lake: Any = SimpleNamespace(topics=lambda: ["empty", "orders"])
+    lake: Any = SimpleNamespace(list_topics=lambda: ["empty", "orders"])
     assert settings.check_configured_topics(lake) == [
         f"{toml}: there is no topic oders in {tmp_path}/lake. Did you mean orders?"
     ]
@@ -47,7 +47,7 @@ def test_lookup_explains_missing_configuration(tmp_path: Path, monkeypatch: pyte
     def missing() -> list[str]:
         raise NotFound("not a lake")
 
-    assert settings.check_configured_topics(SimpleNamespace(topics=missing)) == []  # type: ignore[arg-type]
+    assert settings.check_configured_topics(SimpleNamespace(list_topics=missing)) == []  # type: ignore[arg-type]
     toml.write_text('root = "./lake"\n')
     assert load(environment={}).check_configured_topics(None) == []  # type: ignore[arg-type]
 

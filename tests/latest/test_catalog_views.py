@@ -7,6 +7,7 @@ from decimal import Decimal
 import pytest
 
 from lakelog import Lake
+from lakelog.api.binding.access import get_context
 from lakelog.api.operations.topics.lifecycle import delete_topic
 from lakelog.model.names import TableRef
 from lakelog.sources.jdbc.rebuild import rebuild_topic
@@ -75,7 +76,7 @@ def test_views_outlast_a_rebuild_and_a_replacement(spark, shop):
     topic.merge(rebuild=True)
     assert spark.table(history).first()["_valid_from"] == 7
 
-    delete_topic(shop._context, "t", dry_run=False, is_replaced=True)
+    delete_topic(get_context(shop), "t", dry_run=False, is_replaced=True)
     shop.create_topic("t", key="code STRING", value="rev INT")
     assert_attached(spark, history)
     assert (spark.table(history).columns[0], spark.table(foreign).columns) == ("code", ["mine"])
@@ -87,7 +88,7 @@ def test_views_outlast_a_replicas_renamed_column(spark, shop):
     views = [f"{shop.root}.t", f"{shop.root}.t_history"]
     for view in views:
         attach(spark, view)
-    rebuild_topic(topic, renamed={"price": "cost"}, retyped={}, reason="price was renamed", section="[t]")
+    rebuild_topic(get_context(topic), renamed={"price": "cost"}, retyped={}, reason="price was renamed", section="[t]")
     for view in views:
         assert_attached(spark, view)
         assert spark.table(view).first().cost == 7

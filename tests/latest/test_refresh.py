@@ -29,6 +29,9 @@ class StaleContext:
     def types(self) -> Any:
         return self.known
 
+    def require_session(self, method: str) -> None:
+        assert self.session
+
     def refresh(self) -> None:
         self.known = "new"
 

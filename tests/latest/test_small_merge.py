@@ -9,6 +9,7 @@ import pytest
 from deltalake import DeltaTable
 from pyspark.sql.types import LongType, StructField, StructType
 
+from lakelog.api.binding.access import get_context
 from lakelog.latest import small_merge
 from lakelog.log import direct_insert
 from lakelog.log.ledger import SourceToken
@@ -64,7 +65,7 @@ def test_small_and_large_plans_agree(lake, tmp_path, monkeypatch, shape):
             (inbox / f"{number}.ndjson").write_text("".join(f"{json.dumps(row)}\n" for row in batch))
             with monkeypatch.context() as patch:
                 set_table_size(patch, sizes[number])
-                DirectorySource(str(inbox)).append(topic)
+                DirectorySource(str(inbox)).append(get_context(topic))
                 (appended,) = DeltaTable(topic.bronze.path).history(1)
                 merged = topic.merge().to_dict()
                 published = topic.publish()
@@ -111,7 +112,7 @@ def test_nested_values_and_old_times_survive_the_small_plans(lake, spark, tmp_pa
         for number, rows in enumerate(batches):
             rows.coalesce(1).write.parquet(str(tmp_path / str(number)))
             next((tmp_path / str(number)).glob("*.parquet")).rename(inbox / f"{number}.parquet")
-            DirectorySource(str(inbox)).append(topic)
+            DirectorySource(str(inbox)).append(get_context(topic))
             (appended,) = DeltaTable(topic.bronze.path).history(1)
             topic.merge()
             published = spark.read.format("delta").load(topic.publish().table)
@@ -149,10 +150,10 @@ def test_other_operations_come_just_before_a_small_commit(lake, tmp_path, step):
         (inbox / name).write_text("".join(f"{json.dumps(row)}\n" for row in rows))
         with pytest.MonkeyPatch.context() as patch:
             run_before_first_call(patch, *step, overtake)
-            DirectorySource(str(inbox)).append(topic)
+            DirectorySource(str(inbox)).append(get_context(topic))
             topic.merge()
         # A restore withdraws the file.
-        DirectorySource(str(inbox)).append(topic)
+        DirectorySource(str(inbox)).append(get_context(topic))
         topic.merge()
         return sorted((row.id, row.note) for row in topic.latest().collect())
 

@@ -2,6 +2,7 @@
 
 import pytest
 
+from lakelog.api.binding.access import get_context
 from lakelog.log import append, guard
 from lakelog.log.ledger import LedgerEntry, SourceToken
 from lakelog.log.tokens import ChunkToken, QuarantineMarker, SyncToken, Token, TokenWithMarker
@@ -38,6 +39,8 @@ def test_a_file_that_another_run_loads_just_before_the_commit_is_loaded_once(lak
     topic = lake.create_topic("t", key="STRING", value="STRING")
     write(tmp_path / "in", "a.ndjson", "a", "b")
     sources = [DirectorySource(str(tmp_path / "in"))]
-    run_before_first_call(monkeypatch, append, "append_under_lock", lambda: append_from(lake.topic("t"), sources))
-    append_from(topic, sources)
+    run_before_first_call(
+        monkeypatch, append, "append_under_lock", lambda: append_from(get_context(lake.topic("t")), sources)
+    )
+    append_from(get_context(topic), sources)
     assert keys(topic) == ["a", "b"]

@@ -8,6 +8,7 @@ from dataclasses import replace
 import pytest
 
 from lakelog import InvalidRequest, Lake
+from lakelog.api.binding.access import get_context
 from lakelog.log.loads import _describe_position
 from lakelog.log.stored_rows import LedgerRow
 from lakelog.model.loads import BatchRow
@@ -27,7 +28,7 @@ def test_loads_name_their_input_and_merge(lake, tmp_path, clock, cli):
     topic = lake.create_topic("t", key="id INT", value="v STRING", partitions=2)
     assert topic.loads() == []
     paths = write_files(tmp_path / "in", a=range(6), b=range(4, 9))
-    append_from(topic, [DirectorySource(str(tmp_path / "in"))])
+    append_from(get_context(topic), [DirectorySource(str(tmp_path / "in"))])
     version = topic.merge().version
     clock.tick(1000)
     without_spark = Lake(None, lake.root, clock=clock).topic("t")

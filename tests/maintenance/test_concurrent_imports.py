@@ -10,6 +10,7 @@ from typing import TYPE_CHECKING, Any
 import pytest
 
 from lakelog import Conflict, Damaged, InvalidRequest, Lake
+from lakelog.api.binding.access import get_context
 from lakelog.api.operations.topics import lifecycle
 from lakelog.maintenance.transfer import load
 from lakelog.metadata.progress import read_progress
@@ -171,7 +172,7 @@ def test_unlisted_topic_without_latest_table_is_repairable(lake: Lake, monkeypat
     append_records(topic, **ROWS)
     topic.merge()
     shutil.rmtree(topic.silver.path or "")
-    lake._context.table.register_topic("t", None)
+    get_context(lake).table.register_topic("t", None)
     with pytest.raises(Damaged, match=r"Run repair\(\)"):
         lake.create_topic("t", key="STRING", value="STRING")
     assert not Path(topic.silver.path or "").exists()

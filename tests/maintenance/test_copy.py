@@ -6,6 +6,7 @@ from pathlib import Path
 import pytest
 
 from lakelog import InvalidConfig, InvalidRecords, InvalidRequest, Lake, Topic
+from lakelog.api.binding.access import get_context
 from lakelog.api.binding.lake_table import LakeTable
 from lakelog.api.operations import publishing
 from lakelog.errors import IncompleteHistoryWarning
@@ -133,7 +134,7 @@ def test_no_file_loads_twice_after_a_copy_or_an_import(lake, tmp_path):
 
     def load(topic, key):
         (tmp_path / "in" / f"{key}.ndjson").write_text(json.dumps({"key": key, "value": "v"}))
-        append_new_files(topic, directory)
+        append_new_files(get_context(topic), directory)
         return read(topic, "key", view="read")
 
     old = lake.create_topic("old", key="INT", value="STRING")

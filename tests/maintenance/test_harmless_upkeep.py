@@ -7,6 +7,7 @@ from types import SimpleNamespace
 import pytest
 
 from lakelog import Conflict, InvalidConfig
+from lakelog.api.binding.access import get_context
 from lakelog.latest import layout
 from lakelog.maintenance import clustering, small_files
 from lakelog.maintenance.maintain import compact_bookkeeping
@@ -76,7 +77,7 @@ def test_small_loads_are_combined_after_the_control_rows_were(lake, monkeypatch)
     for key in range(5):
         writer.append([{"id": key, "email": "a"}], token=f"load {key}")
     monkeypatch.setattr("lakelog.maintenance.maintain.MIN_FILES_TO_COMPACT", 2)
-    assert compact_bookkeeping(customers.log, customers._context.prepare_write()).files["bronze"]
+    assert compact_bookkeeping(customers.log, get_context(customers).prepare_write()).files["bronze"]
     customers.maintain()
     files = history.list_input_files(tables.read(lake.spark, customers.bronze))
     assert len([file for file in files if "partition=0/segment=0/" in file]) == 1
@@ -121,7 +122,7 @@ def test_a_commit_without_an_operation_does_not_stop_maintenance(lake, monkeypat
     commit = json.dumps({"commitInfo": {"timestamp": lake.clock()}})
     Path(table.path, "_delta_log", f"{version:020}.json").write_text(commit)
     monkeypatch.setenv(READER_VARIABLE, "spark")
-    assert maintain_topic(customers._context, is_vacuum_due=False).skipped == []
+    assert maintain_topic(get_context(customers), is_vacuum_due=False).skipped == []
     assert tables.read_history(lake.spark, table, 2)[-1]["operation"] == "WRITE"
 
 

@@ -2,6 +2,7 @@
 
 import pytest
 
+from lakelog.api.binding.access import get_context
 from lakelog.api.operations.snapshots import maintain_topic
 from lakelog.maintenance.hidden_rows import may_have_hidden_rows
 from lakelog.storage import history, own_session, tables
@@ -58,7 +59,7 @@ def test_a_tiny_topic_needs_no_job_and_a_vacuum_few_tasks(lake, spark):
     # After an append without Spark, Delta first has to replay the log.
     tables.read_detail(spark, customers.bronze)
     with record_stages(spark.sparkContext) as stages, own_session.run_operation(spark):
-        assert maintain_topic(customers._context, is_vacuum_due=False).files == {}
+        assert maintain_topic(get_context(customers), is_vacuum_due=False).files == {}
     assert list(stages) == []
 
     session = create_session(spark)

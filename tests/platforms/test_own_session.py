@@ -12,6 +12,7 @@ from deltalake import DeltaTable
 from pyspark.errors import AnalysisException, PySparkException
 
 from lakelog import BatchAppender, InvalidConfig, Lake
+from lakelog.api.binding.access import get_context
 from lakelog.model.names import TableRef
 from lakelog.model.waiting import run_in_background
 from lakelog.run.engines import Engines
@@ -189,7 +190,7 @@ def test_each_operation_sees_what_the_user_has_changed(user):
 def test_the_user_cancels_the_jobs_of_all_threads(user, tmp_path, way):
     if way == "group" and is_connect_session(user):
         pytest.skip("Spark Connect has no job groups")
-    engines = Engines(None, lambda: Lake(user, str(tmp_path)))
+    engines = Engines(None, lambda: get_context(Lake(user, str(tmp_path))))
     engines.start_spark()
     engines.parallel = 2
     errors = []

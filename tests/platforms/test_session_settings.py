@@ -9,6 +9,7 @@ from deltalake import DeltaTable, write_deltalake
 from pyarrow import parquet
 
 from lakelog import Damaged, InvalidRequest, Lake, LakelogWarning, Refused
+from lakelog.api.binding.access import get_context
 from lakelog.model.time_zones import SESSION_TIME_ZONE
 from lakelog.publishing import target
 from lakelog.run.leases import runs_table
@@ -136,11 +137,11 @@ def test_vacuumed_append_of_a_delta_source_has_expired(lake, tmp_path):
     source = TableSource(str(table), starting_version=1)
 
     with take_away(appended), pytest.raises(InvalidRequest, match=f"{appended.name} does not exist"):
-        append_from(topic, [source])
+        append_from(get_context(topic), [source])
     DeltaTable(table).optimize.compact()
     DeltaTable(table).vacuum(retention_hours=0, dry_run=False, enforce_retention_duration=False)
     with pytest.raises(Refused, match="version 1 of") as expired:
-        append_from(topic, [source])
+        append_from(get_context(topic), [source])
     assert expired.value.name == "SOURCE_EXPIRED"
 
 

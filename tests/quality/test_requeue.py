@@ -9,6 +9,7 @@ from typing import TYPE_CHECKING, Any
 import pytest
 
 from lakelog import GateFailed, InvalidRequest, Refused
+from lakelog.api.binding.access import get_context
 from lakelog.api.operations.quarantine import append_requeued
 from lakelog.log.append import AppendOptions
 from lakelog.quality import quarantine, requeue
@@ -93,18 +94,18 @@ def test_interrupted_requeue_never_appends_twice(lake: Lake, tmp_path: Path) -> 
     requeued = orders.requeue(key=1, fix={"amount": "abs(amount)"})
     assert (requeued.records, requeued.offsets) == (1, {0: (1, 2)})
     late = append_requeued(
-        orders._context, [make_record(1, amount=1), make_record(2, amount=2)], AppendOptions(token="requeue-slow")
+        get_context(orders), [make_record(1, amount=1), make_record(2, amount=2)], AppendOptions(token="requeue-slow")
     )
     assert (late.repeated, late.records) == (True, 0), "the token was used by an empty batch"
 
     assert quarantine.claim(log, quarantine.read_rows(log), "requeue-cut-off") == 1
-    append_requeued(orders._context, [make_record(2, amount=2)], AppendOptions(token="requeue-cut-off"))
+    append_requeued(get_context(orders), [make_record(2, amount=2)], AppendOptions(token="requeue-cut-off"))
     again = orders.requeue(fix={"amount": "abs(amount)"})
     assert (again.records, again.offsets, orders.quarantined().count()) == (1, {}, 0)
     assert sorted((row["key"], row["value"]["amount"]) for row in orders.read().collect()) == [(1, 1), (2, 2), (3, 1)]
     assert (
         requeue.resolve_claims(
-            log, lambda: quarantine.read_rows(log), partial(append_requeued, orders._context), now=orders.clock
+            log, lambda: quarantine.read_rows(log), partial(append_requeued, get_context(orders)), now=orders.clock
         )
         == 0
     )
@@ -142,7 +143,7 @@ def test_drop_skips_claimed_records(lake: Lake, tmp_path: Path, monkeypatch: pyt
 
     def requeues() -> None:
         assert quarantine.claim(log, quarantine.read_rows(log).filter("key = 1"), "requeue-beside") == 1
-        append_requeued(orders._context, [make_record(1, amount=1)], AppendOptions(token="requeue-beside"))
+        append_requeued(get_context(orders), [make_record(1, amount=1)], AppendOptions(token="requeue-beside"))
 
     run_before_first_call(monkeypatch, quarantine, "close", requeues)
     assert orders.drop("never in the log").records == 1

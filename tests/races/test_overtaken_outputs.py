@@ -7,6 +7,7 @@ import pyarrow.parquet
 import pytest
 
 from lakelog import Conflict
+from lakelog.api.binding.access import get_context
 from lakelog.api.operations.publishing import publish_topic
 from lakelog.erasure.targets import KeyDigests
 from lakelog.maintenance.transfer import export, export_registry, manifest
@@ -48,7 +49,7 @@ def test_publish_of_an_audited_version_does_not_undo_a_later_publish(lake, monke
         put(other, k6="not audited")
 
     run_before_first_call(monkeypatch, writing, "_merge", overtake)
-    publish_topic(topic._context, version=audited)
+    publish_topic(get_context(topic), version=audited)
     assert list_retries(caplog) == [f"{CHANGED}; attempt 2"]
     assert read_published(topic) == [*ROWS[:3], (4, "newer"), (5, "e")]
     assert state.is_due(topic.log)

@@ -10,6 +10,7 @@ import pytest
 from pyspark.sql import functions as F
 
 from lakelog import BatchAppender, InvalidRequest
+from lakelog.api.binding.access import get_context
 from lakelog.api.operations.appending.sync import restrict_to_listed_keys, sync_rows
 from lakelog.checks import adopted_keys, key_updates
 from lakelog.checks.split_keys import SPLIT_KEYS
@@ -247,7 +248,7 @@ def load_folder(bed, topic, name, *changes):
     """Load a file through a source. A change is a key and its version, or None for a delete without one."""
     values = [{"tombstone": True} if rev is None else {"value": {"rev": rev, "name": "new"}} for _, rev in changes]
     write_records(bed, name, *[{"key": {"id": key}, **value} for (key, _), value in zip(changes, values, strict=True)])
-    (taken,) = append_from(topic, [DirectorySource(str(bed.folder / "in"))])
+    (taken,) = append_from(get_context(topic), [DirectorySource(str(bed.folder / "in"))])
     return " ".join(taken.warnings)
 
 
@@ -268,7 +269,7 @@ def database_cursor(bed, measure):
     topic = load(bed)
     rows = select_newest(bed, "1 AS rev", "if(id % 2 = 0, 'old', 'new') AS name")
     with measure:
-        _, difference = sync_rows(topic._context, rows, RowMapping(), narrow=restrict_to_listed_keys)
+        _, difference = sync_rows(get_context(topic), rows, RowMapping(), narrow=restrict_to_listed_keys)
     assert difference.counts["updated"] == difference.counts["unchanged"] == CHANGES // 2
 
 
@@ -279,7 +280,7 @@ def load_table(bed, **options):
     writer.option("delta.enableChangeDataFeed", "true").save(path)
     source = TableSource(path, removed_rows="delete", **options)
     topic = bed.lake.create_topic("t", key="id BIGINT", value=VALUE, order_by="rev")
-    append_from(topic, [source])
+    append_from(get_context(topic), [source])
     topic.merge()
     return topic, source, f"delta.`{path}`"
 
@@ -293,7 +294,7 @@ def merge_into_table(bed, measure, **options):
     )
     topic.configure({"input.hazards": "warn"})
     with measure:
-        (taken,) = append_from(topic, [source])
+        (taken,) = append_from(get_context(topic), [source])
     assert taken.records == 2 and read_newest(bed, topic) is None
     return taken
 
@@ -320,7 +321,7 @@ def deleting_commits(bed, measure):
     for back in (1, 2, 3):
         bed.spark.sql(f"DELETE FROM {table} WHERE id = {bed.rows - back}")
     with measure:
-        (taken,) = append_from(topic, [source])
+        (taken,) = append_from(get_context(topic), [source])
     assert taken.records == 4 and read_newest(bed, topic) is None
 
 
@@ -331,7 +332,7 @@ def deletes_beside_other_keys(bed, measure):
     for back in (1, 2, 3):
         bed.spark.sql(f"DELETE FROM {table} WHERE id = {bed.rows - back}")
     with measure:
-        (taken,) = append_from(topic, [source])
+        (taken,) = append_from(get_context(topic), [source])
     assert taken.records == 3 and read_newest(bed, topic) is None
     assert bed.counts["deletes_beside_other_keys"][0]["shuffled"] < 1.5 * bed.rows, "the keys are grouped once"
 

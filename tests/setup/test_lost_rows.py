@@ -7,6 +7,7 @@ import pyarrow
 import pytest
 from deltalake import DeltaTable, write_deltalake
 
+from lakelog.api.binding.access import get_context
 from lakelog.api.operations.recovery.expired_input import check_removals
 from lakelog.backfill.lost_rows import Gap, select_lost_rows
 from lakelog.latest.fresh import read_fresh_rows, read_topic_state
@@ -82,7 +83,7 @@ def test_older_change_in_the_source_does_not_stand_in_for_a_row(spark, lake, tmp
     topic.append([{"id": key, "rev": 2} for key in (1, 2, 3, 4)])
     write_deltalake(tmp_path / "events", pyarrow.table({"id": [1, 2, 3], "rev": [1, 2, 3]}))
     source = TableSource(str(tmp_path / "events"))
-    remainders = [(source, source.find_remainder(topic))]
+    remainders = [(source, source.find_remainder(get_context(topic)))]
     rows = read_fresh_rows(topic.log, read_topic_state(topic.log))
     lost, is_exact = select_lost_rows(
         topic.log, rows, remainders, gaps=[Gap(0, 0, 4)], certain=[], doubts_flagged=False

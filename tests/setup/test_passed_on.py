@@ -27,7 +27,6 @@ def topic(monkeypatch):
         properties=stored,
         config=SimpleNamespace(text=str),
         refresh=lambda: None,
-        _context=SimpleNamespace(properties=stored, log=None),
     )
 
 

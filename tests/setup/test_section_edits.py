@@ -3,10 +3,12 @@
 import tomllib
 from pathlib import Path
 from types import SimpleNamespace
+from unittest.mock import patch
 
 import pytest
 
 from lakelog import InvalidConfig
+from lakelog.api.operations.topics import configuration
 from lakelog.project.editing import rename_section
 from lakelog.project.settings import load
 from lakelog.setup.section_edits import configure_topic
@@ -31,8 +33,8 @@ def file(tmp_path, monkeypatch):
 
 def configure(changes, value=None, name="a"):
     """Return the changes that reach the lake."""
-    topic = SimpleNamespace(configure=lambda settings, value: settings)
-    return configure_topic(load(root="main.lake"), name, changes, value, lambda: topic)
+    with patch.object(configuration, "configure_topic", lambda topic, settings, value: settings):
+        return configure_topic(load(root="main.lake"), name, changes, value, SimpleNamespace)
 
 
 def test_file_and_lake_get_the_same_change(file, monkeypatch):

@@ -11,6 +11,7 @@ import pytest
 from deltalake import DeltaTable
 
 from lakelog import Lake
+from lakelog.api.binding.access import get_context
 from lakelog.errors import LakelogError, Refused
 from lakelog.model.topic_properties import TOPIC_PREFIX, find_declaration
 from tests.adoption.test_removed_rows import Pipeline
@@ -80,7 +81,7 @@ class Story:
     def run(self):
         """Run the topic, and return the published quantities."""
         self.lake.run({"topics": {self.name: {"sources": self.sources}}})
-        stored = [name for name in self.topic._context.properties if name.startswith(TOPIC_PREFIX)]
+        stored = [name for name in get_context(self.topic).properties if name.startswith(TOPIC_PREFIX)]
         assert [name for name in stored if find_declaration(name) is None] == []
         return dict(self.lake.spark.read.format("delta").load(self.published).select("id", "qty").collect())
 

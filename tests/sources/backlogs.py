@@ -10,6 +10,7 @@ import pyarrow
 from pyarrow import csv, parquet
 
 from lakelog import Lake, LakelogError
+from lakelog.api.binding.access import get_context
 from lakelog.model.results import Taken
 from lakelog.sources.append import append_from
 from lakelog.sources.configured import parse_sources
@@ -54,7 +55,9 @@ class Inbox:
 
     def load(self) -> Taken:
         """Append the new files."""
-        return append_from(self.topic, parse_sources([self.source], where="sources", folder=self.folder))[0]
+        return append_from(get_context(self.topic), parse_sources([self.source], where="sources", folder=self.folder))[
+            0
+        ]
 
     def load_past_errors(self) -> list[str]:
         """Exclude each file that stops the source, as its error advises. Return all that were rejected so far."""

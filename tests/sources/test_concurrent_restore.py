@@ -12,6 +12,7 @@ from pyarrow import parquet
 from pyspark.sql import SparkSession
 
 from lakelog import FencedEpoch, Lake, Topic
+from lakelog.api.binding.access import get_context
 from lakelog.ingest.staging import spark as staging
 from lakelog.log import guard
 from lakelog.sources.append import append_from
@@ -55,17 +56,19 @@ def test_table_versions_are_reread_after_restore(
     # The restore has to come between two appends of one call.
     monkeypatch.setattr("lakelog.sources.table.sharing.MAX_NAMED_FILES", 1)
     add(spark, raw, "v0")
-    append_from(topic, [source])
+    append_from(get_context(topic), [source])
     topic.merge()
     topic.snapshot("good")
     for key in ("v1", "v2", "v3"):
         add(spark, raw, key)
-    assert [result.position for result in append_from(topic, [source], on_progress=restoring(other))] == [3]
+    assert [result.position for result in append_from(get_context(topic), [source], on_progress=restoring(other))] == [
+        3
+    ]
     assert keys(topic) == ["v0", "v1", "v2", "v3"]
 
     add(spark, raw, "v4")
     monkeypatch.setattr(table, "find_position", looking(table.find_position, other))
-    assert [result.position for result in append_from(topic, [source])] == [4]
+    assert [result.position for result in append_from(get_context(topic), [source])] == [4]
     assert keys(topic) == ["v0", "v1", "v2", "v3", "v4"]
 
 
@@ -76,19 +79,19 @@ def test_files_keep_their_order_after_restore(
     topic, inbox = lake.create_topic("prices", key="STRING", value="STRING"), tmp_path / "in"
     other, source = Lake(spark, lake.root, clock=lake.clock).topic("prices"), DirectorySource(str(inbox))
     write(inbox, "0.ndjson", "pear")
-    append_from(topic, [source])
+    append_from(get_context(topic), [source])
     topic.merge()
     topic.snapshot("good")
     write(inbox, "1.ndjson", "apple", value="old")
     (inbox / "2.csv").write_text("key,value\napple,new\n")
-    taken = append_from(topic, [source], on_progress=restoring(other))[0]
+    taken = append_from(get_context(topic), [source], on_progress=restoring(other))[0]
     assert names(taken) == [["1.ndjson"], ["1.ndjson"], ["2.csv"]]
     topic.merge()
     assert {row["key"]: row["value"] for row in topic.latest().collect()} == {"pear": "x", "apple": "new"}
 
     write(inbox, "3.ndjson", "fig")
     monkeypatch.setattr(loading, "find_new_files", looking(loading.find_new_files, other))
-    assert names(append_from(topic, [source])[0]) == [["1.ndjson"], ["2.csv"], ["3.ndjson"]]
+    assert names(append_from(get_context(topic), [source])[0]) == [["1.ndjson"], ["2.csv"], ["3.ndjson"]]
     assert keys(topic) == ["pear", "apple", "apple", "fig"]
 
 
@@ -135,5 +138,5 @@ def test_parquet_file_replaced_after_staging_is_not_written(
 
     with monkeypatch.context() as patch:
         patch.setattr(guard, "insert", late)
-        append_from(topic, [DirectorySource(str(inbox))])
+        append_from(get_context(topic), [DirectorySource(str(inbox))])
     assert [row["value"] for row in topic.read().collect()] == ["old", "old"]

@@ -9,6 +9,7 @@ import pytest
 from pyarrow import parquet
 
 from lakelog import InvalidRecords, Lake, NotReady
+from lakelog.api.binding.access import get_context
 from lakelog.log import ledger
 from lakelog.sources.configured import DirectorySource
 from lakelog.sources.files import loading
@@ -25,12 +26,12 @@ def write(folder, name, **columns):
 def test_file_is_appended_once(stored, tmp_path):
     topic = stored.topic("orders")
     source = write(tmp_path / "in", "a.parquet", id=[7, 8, 9], status=["x", None, "z"], revision=[50, 51, 52])
-    stale = loading.find_new_files(topic, source)
-    assert (source.append(topic).records, source.append(topic).records) == (3, 0)
+    stale = loading.find_new_files(get_context(topic), source)
+    assert (source.append(get_context(topic)).records, source.append(get_context(topic)).records) == (3, 0)
     assert topic.get(8, fresh=True)["revision"] == 51
     assert topic.loads(limit=1)[0].files == [str(tmp_path / "in" / "a.parquet")]
     # Another process listed the directory before the append.
-    assert loading.append_batch(topic, source, stale.plan.loads, stale) is None
+    assert loading.append_batch(get_context(topic), source, stale.plan.loads, stale) is None
     assert sum(topic.ends().values()) == 11
 
 
@@ -39,7 +40,7 @@ def test_a_run_knows_the_ledger_after_its_append(stored, tmp_path, monkeypatch):
     source = write(tmp_path / "in", "a.parquet", id=[7], status=["x"], revision=[50])
     with commit_cache.open_run():
         commit_cache.watch(None, topic.bronze)
-        source.append(topic)
+        source.append(get_context(topic))
     with act_as_another_process():
         entries = ledger.read_entries(topic.log, *source.identities)
     monkeypatch.delattr(ledger, "read_token_rows")
@@ -60,7 +61,7 @@ def test_a_run_knows_the_ledger_after_its_append(stored, tmp_path, monkeypatch):
 def test_unusual_files_are_left_to_spark(stored, tmp_path, columns):
     topic = stored.topic("orders")
     with pytest.raises(NotReady, match="Spark"):
-        write(tmp_path / "in", "a.parquet", **columns).append(topic)
+        write(tmp_path / "in", "a.parquet", **columns).append(get_context(topic))
     assert sum(topic.ends().values()) == 8
 
 
@@ -84,7 +85,7 @@ def test_same_rows_as_spark(spark, tmp_path, clock, monkeypatch):
         topic = Lake(spark, tmp_path / "lake", clock=clock).create_topic(
             reader[0], key="id BIGINT", value=value, partitions=2
         )
-        version = source.append(topic).batches[0].version
+        version = source.append(get_context(topic)).batches[0].version
         commit = (tmp_path / "lake" / reader[0] / "bronze" / "_delta_log" / f"{version:020}.json").read_text()
         engines.append(json.loads(commit.splitlines()[0])["commitInfo"]["engineInfo"] == "lakelog")
         rows = (
@@ -103,4 +104,4 @@ def test_same_rows_as_spark(spark, tmp_path, clock, monkeypatch):
         **{**parquet.read_table(tmp_path / "in" / "a.parquet").to_pydict(), "id": [1, None, 2, 3]},
     )
     with pytest.raises(InvalidRecords, match="b.parquet"):
-        source.append(topic)
+        source.append(get_context(topic))

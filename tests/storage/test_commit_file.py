@@ -10,6 +10,7 @@ from typing import TYPE_CHECKING
 
 import pytest
 
+from lakelog.api.binding.access import get_context
 from lakelog.errors import Damaged, InvalidRecords, NotFound, TopicNotFound
 from lakelog.ingest.inputs.opening import parse_request
 from lakelog.ingest.staging import spark as staging
@@ -103,7 +104,7 @@ def test_commit_file_matches_describe_history(lake: Lake) -> None:
 def test_append_sees_other_writers_settings_and_records(lake: Lake) -> None:
     own_topic = create_topic(lake, "t")
     own_topic.append([make_record("a")])
-    assert read_log_end(own_topic.log, known=own_topic._context.cached_end) is own_topic._context.cached_end
+    assert read_log_end(own_topic.log, known=get_context(own_topic).cached_end) is get_context(own_topic).cached_end
     lake.spark.sql(f"ALTER TABLE {own_topic.bronze.sql()} SET TBLPROPERTIES ('lakelog.max.message.bytes' = '5')")
     before = read_versions(lake.root, "t")
     with pytest.raises(InvalidRecords, match="max.message.bytes=5"):
@@ -132,7 +133,7 @@ def test_changed_lake_default_applies_immediately(lake: Lake) -> None:
 def test_recreated_topic_invalidates_the_cache(lake: Lake) -> None:
     own_topic = create_topic(lake, "t")
     own_topic.append([make_record("a")])
-    known = own_topic._context.cached_end
+    known = get_context(own_topic).cached_end
     other = type(lake)(lake.spark, lake.root, clock=lake.clock)
     other.delete_topic("t")
     create_topic(other, "t").append([make_record("x"), make_record("y")])
@@ -211,7 +212,7 @@ def test_concurrent_append_to_another_partition_is_merged(lake: Lake) -> None:
     )
 
     assert (version, end) == (captured.version + 2, None)
-    own_topic._context.cached_end = end
+    get_context(own_topic).cached_end = end
     merged = own_topic.merge()
     assert (merged.inserted, merged.remaining, merged.to_offsets) == (2, 0, {0: 1, 1: 1})
 
@@ -220,13 +221,13 @@ def test_concurrent_append_to_another_partition_is_merged(lake: Lake) -> None:
 def test_only_appends_are_tracked_through_commit_metadata(lake: Lake) -> None:
     own_topic, other = create_topic(lake, "t", partitions=3), lake.topic("t")
     own_topic.append([make_record("a", 0)])
-    known = own_topic._context.cached_end
+    known = get_context(own_topic).cached_end
     assert advance_log_end(own_topic.log, known) == known
     other.append([make_record("b", 1), make_record("c", 2)])
     other.configure({"segment.ms": 1})
     assert advance_log_end(own_topic.log, known) is None
     own_topic.append([make_record("d", 0)])
-    known = own_topic._context.cached_end
+    known = get_context(own_topic).cached_end
     lake.clock.tick(10)
     other.append([make_record("e", 0)], token="e")
     other.append([make_record("f", 2)])
@@ -240,7 +241,7 @@ def test_only_appends_are_tracked_through_commit_metadata(lake: Lake) -> None:
     )
     assert advanced.tails[0].segment == 2
     assert own_topic.append([make_record("g", 0)]).offsets == {0: (3, 4)}
-    known = own_topic._context.cached_end
+    known = get_context(own_topic).cached_end
     lake.delete_topic("t")
     again = create_topic(lake, "t", partitions=3)
     for key in "abcdefg":

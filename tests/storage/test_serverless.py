@@ -12,6 +12,7 @@ from typing import TYPE_CHECKING
 import pytest
 
 from lakelog import Damaged, Lake, NotReady, Refused
+from lakelog.api.binding.access import get_context
 from lakelog.log import guard
 from lakelog.metadata.tail import read_log_end
 from lakelog.model.names import TableRef
@@ -108,8 +109,8 @@ def test_idle_table_source_and_stale_guard(lake, spark, tmp_path, monkeypatch):
     stale = read_log_end(topic.log)
     with override_conf(spark, {"spark.databricks.delta.optimizeWrite.enabled": "true"}), simulate_serverless(spark):
         with pytest.raises(Refused, match="expired"):
-            append_from(topic, sources[:1])
-        append_from(topic, sources[1:])
+            append_from(get_context(topic), sources[:1])
+        append_from(get_context(topic), sources[1:])
         rows = tables.read(spark, topic.bronze).filter("key IS NOT NULL")
         assert [row["key"] for row in rows.collect()] == ["b"]
         assert guard.insert(topic.log, rows, stale.tails, None, now=0, count=1, user_metadata="{}") is None

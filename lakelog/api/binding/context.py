@@ -7,6 +7,7 @@ from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass, field
 from typing import TYPE_CHECKING, Any, cast
 
+from lakelog.api.binding.access import get_context
 from lakelog.errors import Conflict, TopicNotFound, build_needs_spark_error
 from lakelog.metadata.pause import parse_pause, stop_if_paused
 from lakelog.metadata.tail import LogEnd, read_log_end
@@ -68,6 +69,11 @@ class TopicContext:
         if self.session is None:
             raise build_needs_spark_error("This operation", self.root)
         return self.session
+
+    def require_session(self, method: str) -> None:
+        """Raise `NotReady` (NEEDS_SPARK) if there is no session. Call this before any other validation."""
+        if self.session is None:
+            raise build_needs_spark_error(f"topic.{method}", self.root)
 
     @property
     def uuid(self) -> str:
@@ -202,13 +208,13 @@ class TopicContext:
 
 
 class ContextAttribute[T]:
-    """A readable and assignable attribute that is stored under the same name on its owner's ``_context``."""
+    """A readable and assignable attribute that is stored under the same name on its owner's context."""
 
     def __set_name__(self, owner: type, name: str) -> None:
         self._name = name
 
     def __get__(self, instance: Any, owner: type | None = None) -> T:
-        return cast("T", self if instance is None else getattr(instance._context, self._name))
+        return cast("T", self if instance is None else getattr(get_context(instance), self._name))
 
     def __set__(self, instance: Any, value: T) -> None:
-        setattr(instance._context, self._name, value)
+        setattr(get_context(instance), self._name, value)

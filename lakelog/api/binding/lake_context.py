@@ -3,24 +3,28 @@
 from __future__ import annotations
 
 import contextlib
+import time
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass
 from typing import TYPE_CHECKING
 
+from lakelog.api.binding.context import TopicContext
 from lakelog.api.binding.lake_table import SIDE_PROPERTY_PREFIX, TOPIC_PROPERTY_PREFIX, LakeTable
-from lakelog.api.topic import Topic
 from lakelog.errors import Damaged, InvalidRequest, LakelogError, TopicNotFound, build_needs_spark_error
 from lakelog.model.config import did_you_mean
 from lakelog.model.hints import command_hint, lake_repair_hint
-from lakelog.model.names import TableRef, check_topic_name
+from lakelog.model.names import TableRef, check_root, check_topic_name, resolve_root
 from lakelog.model.time_zones import SESSION_TIME_ZONE
 from lakelog.storage import own_session, table_properties
+from lakelog.storage.deltars.stores import require_native
 from lakelog.storage.filesystem import list_directory
 from lakelog.storage.location import is_connect_session
 from lakelog.storage.session_state import get_user_session
+from lakelog.storage.versions import require_supported_client, require_supported_spark
 from lakelog.storage.workarounds.connect_client import ignore_repeated_close
 from lakelog.storage.workarounds.frame_transfer import keep_sql_arguments
 from lakelog.storage.workarounds.plain_strings import send_plain_strings
+from lakelog.storage.workarounds.query_errors import hide_own_query_errors
 
 if TYPE_CHECKING:
     from pyspark.sql import SparkSession
@@ -28,7 +32,12 @@ if TYPE_CHECKING:
     from lakelog.api.operations.recovery.expired_input import Rewindable
 
 
-@dataclass
+def system_clock() -> int:
+    """Return the current time in epoch milliseconds."""
+    return time.time_ns() // 1_000_000
+
+
+@dataclass(eq=False)
 class LakeContext:
     """A lake's root, clock and metadata table. Topics open through Spark if there is a session, else delta-rs."""
 
@@ -48,6 +57,19 @@ class LakeContext:
             if is_connect_session(self.user_session):
                 send_plain_strings()
             keep_sql_arguments(self.user_session)
+
+    @classmethod
+    def open(cls, session: SparkSession | None, root: str, *, clock: Callable[[], int] = system_clock) -> LakeContext:
+        """Normalize a root, and check that the session, or delta-rs without one, can work on it."""
+        check_root(root)
+        root = resolve_root(root).rstrip("/") or "/"
+        if session is None:
+            require_native(root)
+        else:
+            require_supported_spark(str(getattr(session, "version", "")))
+            require_supported_client()
+            hide_own_query_errors()
+        return cls(session, root, clock)
 
     @property
     def session(self) -> SparkSession | None:
@@ -79,7 +101,7 @@ class LakeContext:
         """Return the sorted names of the lake's topics. Starts no Spark job."""
         return list(self.table.topics())
 
-    def open_registered(self, name: str) -> Topic:
+    def open_registered(self, name: str) -> TopicContext:
         """Open a topic, and check that the lake lists it under the same UUID."""
         identity = self.get_registered_uuid(name)
         try:
@@ -99,13 +121,13 @@ class LakeContext:
             )
         return topic
 
-    def open_topic(self, name: str) -> Topic:
+    def open_topic(self, name: str) -> TopicContext:
         """Open a topic, registered or not."""
-        topic = Topic(self.session, self.root, name, self.clock, self.table.defaults)
-        topic._context.declared_sources = self.declared_sources
+        topic = TopicContext(self.session, self.root, name, self.clock, self.table.defaults)
+        topic.declared_sources = self.declared_sources
         return topic
 
-    def open_all(self, open_topic: Callable[[str], Topic]) -> list[Topic]:
+    def open_all(self, open_topic: Callable[[str], TopicContext]) -> list[TopicContext]:
         """Open all registered topics, skipping those left on the list by an interrupted deletion."""
         topics = []
         for name in self.list_topics():

@@ -24,6 +24,7 @@ from lakelog.model.arguments import require_partition
 from lakelog.model.delta_types import DeltaType
 from lakelog.model.point_in_time import At, is_snapshot_reference
 from lakelog.model.results import Snapshot
+from lakelog.model.topic_log import TopicLog
 from lakelog.snapshots import native_scan as snapshot_scan
 from lakelog.snapshots.time_travel import Point, find_snapshot, resolve_version
 from lakelog.storage.deltars import time_travel
@@ -43,6 +44,11 @@ class NativeBackend:
 
     def __getstate__(self) -> dict[str, Any]:
         return {"_context": self._context}
+
+    @property
+    def log(self) -> TopicLog:
+        """The topic's tables, types and configuration."""
+        return self._context.log
 
     @cached_property
     def writer(self) -> NativeWriter:
@@ -123,17 +129,6 @@ class NativeBackend:
         rows_by_view[fresh_view] = reader.read_fresh(lambda: read_fresh_state(self._context, at))
         rows_by_view[history_view] = reader.read_history(lambda: read_history_state(self._context, at))
         return {name: rows_by_view[name] for name in names}
-
-    def require_sound(self) -> None:
-        """Raise `Damaged` if the latest table is missing or its merge progress is invalid."""
-        read_progress(self._context.log)
-
-    def require_whole(self) -> None:
-        """Raise `Damaged` if the topic's tables disagree or have lost a file. Checks each file's size."""
-        # Imported lazily because it loads the write paths.
-        from lakelog.recovery.repair import damage
-
-        damage.require_whole(self._context.log, self._context.properties)
 
     @property
     def _key(self) -> DeltaType:

@@ -87,10 +87,6 @@ class SparkBackend:
         """Translate Spark's errors from evaluating reads at ``points``."""
         return time_travel.translate_read_errors(lambda _: [self._context.log], points or (None,), self._context.name)
 
-    def require_sound(self) -> None:
-        """Raise `Damaged` if the latest table was changed outside lakelog."""
-        checks.require_valid_progress(self._context.log)
-
     def _read_rows(self, at: Point, fresh: bool) -> DataFrame:
         """Reload the configuration, and return the live rows and tombstones in their stored form."""
         self._context.refresh()

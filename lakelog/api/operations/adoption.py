@@ -12,11 +12,12 @@ from collections.abc import Callable, Mapping, Sequence
 from dataclasses import replace
 from typing import Any
 
+from lakelog.api.binding.context import TopicContext
 from lakelog.api.binding.lake_context import LakeContext
 from lakelog.api.operations import merge
+from lakelog.api.operations.appending.append import append_input
 from lakelog.api.operations.topics import lifecycle
 from lakelog.api.operations.topics.starting_over import delete_for_adoption
-from lakelog.api.topic import Topic
 from lakelog.checks import adopted_keys
 from lakelog.checks.column_defaults import DEFAULT
 from lakelog.comparison.merge_history.commits import read_job_history
@@ -24,6 +25,7 @@ from lakelog.comparison.merge_history.review import require_applied, review_key
 from lakelog.errors import NOTHING_WRITTEN, InvalidConfig, InvalidRequest, Refused
 from lakelog.log.loads import Appends
 from lakelog.metadata.adoption import ADOPTION_LOAD_PREFIX, Takeover
+from lakelog.metadata.tail import read_log_end
 from lakelog.model import config as settings
 from lakelog.model import history_settings, soft_deletes, topic_defaults
 from lakelog.model.arguments import validate_settings
@@ -62,7 +64,7 @@ def adopt(
     change_only: str | Sequence[str] | None = None,
     source_types: Mapping[str, str] | None = None,
     publish_to: str | None = None,
-    prepare: Callable[[Topic], None] | None = None,
+    prepare: Callable[[TopicContext], None] | None = None,
     checks_key: bool = False,
 ) -> Adopted:
     """Adopt a table. See `Lake.adopt`.
@@ -134,14 +136,14 @@ def adopt(
         prepare(topic)
     if is_done:
         return result
-    merge.merge_all(topic._context)
+    merge.merge_all(topic)
     if publish_to is not None:
         publish.publish(topic.log, destination)
         return result
     log = topic.log
     if flag is not None and existing.flag is None:
         # The next publish adds the column.
-        without = {**topic._context.settings, soft_deletes.SETTING: ""}
+        without = {**topic.settings, soft_deletes.SETTING: ""}
         log = replace(log, config=TopicConfig(without, topic.lake_defaults()))
     return replace(result, version=publish.claim(log, ref))
 
@@ -178,40 +180,40 @@ def _choose_settings(
     return chosen
 
 
-def _is_outdated(topic: Topic, existing: ExistingTable, stored: Mapping[str, str]) -> bool:
+def _is_outdated(topic: TopicContext, existing: ExistingTable, stored: Mapping[str, str]) -> bool:
     """Return whether an earlier attempt has only loaded the rows, and the table or the settings have changed since.
 
     A source's position is that of the table as it is now. Together with older rows, it would skip events.
     """
-    earlier = Takeover.parse(topic._context.properties)
+    earlier = Takeover.parse(topic.properties)
     if earlier is None:
         return False
     # A takeover adds to the kept columns.
     has_settings = all(
-        set(text.split(",")) <= set(topic._context.settings.get(name, "").split(",")) for name, text in stored.items()
+        set(text.split(",")) <= set(topic.settings.get(name, "").split(",")) for name, text in stored.items()
     )
     if earlier.table_version == existing.version and has_settings:
         return False
     return all(load.token == _name_token(topic) for load in Appends(topic.log).list_loads())
 
 
-def _name_token(topic: Topic) -> str:
+def _name_token(topic: TopicContext) -> str:
     """Return the token that keeps two adoptions at the same time from loading the rows twice."""
     return ADOPTION_LOAD_PREFIX + topic.uuid
 
 
-def _load_rows(topic: Topic, existing: ExistingTable, *, is_empty: bool) -> None:
+def _load_rows(topic: TopicContext, existing: ExistingTable, *, is_empty: bool) -> None:
     """Mark the topic as adopted, and append and merge the table's rows."""
-    takeover = Takeover.parse(topic._context.properties)
+    takeover = Takeover.parse(topic.properties)
     if takeover is None:
         fields = [existing.definition.schema[name] for name in existing.values]
         required = [to_topic_name(field.name) for field in fields if not (field.nullable or DEFAULT in field.metadata)]
         takeover = Takeover(existing.version, required)
         takeover.store(topic.log)
-    if not is_empty and not any(topic.ends().values()):
-        topic.append(existing.select_records(), token=_name_token(topic))
-    merge.merge_all(topic._context)
-    if not takeover.sources and NEWEST_ADOPTED not in topic._context.properties:
+    if not is_empty and not any(read_log_end(topic.log).ends().values()):
+        append_input(topic, existing.select_records(), token=_name_token(topic))
+    merge.merge_all(topic)
+    if not takeover.sources and NEWEST_ADOPTED not in topic.properties:
         adopted_keys.record_newest_version(topic.log)
     topic.refresh()
 
@@ -278,7 +280,7 @@ def _validate_topic(
     return types, rule
 
 
-def require_unpublished(context: LakeContext, name: str, table: TableRef) -> list[Topic]:
+def require_unpublished(context: LakeContext, name: str, table: TableRef) -> list[TopicContext]:
     """Raise `Refused` if a topic other than ``name`` publishes to the table. Return the lake's topics."""
     topics = context.open_all(context.open_topic) if context.is_lake() else []
     for other in topics:
@@ -293,7 +295,9 @@ def require_unpublished(context: LakeContext, name: str, table: TableRef) -> lis
     return topics
 
 
-def _open_resumable(context: LakeContext, name: str, table: TableRef, types: Types, rule: OrderingRule) -> Topic | None:
+def _open_resumable(
+    context: LakeContext, name: str, table: TableRef, types: Types, rule: OrderingRule
+) -> TopicContext | None:
     """Return the topic if an earlier call with the same arguments created it, or None if it does not exist."""
     topics = require_unpublished(context, name, table)
     topic = next((topic for topic in topics if topic.name == name), None)
@@ -317,7 +321,7 @@ def _create(
     destination: TableRef,
     partitions: int,
     stored: Mapping[str, str],
-) -> Topic:
+) -> TopicContext:
     key = existing.format_type(existing.keys)
     value = existing.format_value_type()
     try:

@@ -6,12 +6,14 @@ from collections.abc import Sequence
 from dataclasses import replace
 
 from lakelog.api.binding.context import TopicContext
+from lakelog.api.binding.decorator import operation
 from lakelog.metadata import snapshot_registry
 from lakelog.metadata.snapshot_registry import SnapshotEntry
+from lakelog.model.arguments import validate_int
 from lakelog.model.positions import SnapshotPosition
-from lakelog.model.results import Snapshot, TopicDescription
+from lakelog.model.results import ResultList, Snapshot, TopicDescription, TopicVersion
 from lakelog.model.topic_log import TopicLog
-from lakelog.snapshots import time_travel
+from lakelog.snapshots import time_travel, timeline
 
 
 def describe_topic(context: TopicContext) -> TopicDescription:
@@ -57,3 +59,11 @@ def list_snapshot_positions(context: TopicContext) -> list[SnapshotPosition]:
     rule = context.log.rule.to_json()
     entries = read_snapshot_entries(context.log)
     return [time_travel.to_snapshot_position(entry) for entry in entries if entry.rule == rule]
+
+
+@operation
+def list_versions(context: TopicContext, limit: int | None) -> ResultList[TopicVersion]:
+    """List the versions of the latest table. See `Topic.versions`."""
+    validate_int("limit", limit, least=1)
+    context.refresh()
+    return timeline.list_versions(context.log, limit)

@@ -5,6 +5,7 @@ from __future__ import annotations
 import logging
 
 from lakelog.api.binding.context import TopicContext
+from lakelog.api.binding.decorator import operation
 from lakelog.errors import Conflict, InvalidRequest, NotFound
 from lakelog.latest import derived_views
 from lakelog.latest.erasure import erased
@@ -28,6 +29,7 @@ from lakelog.storage.lost_executors import survives_lost_executors
 LOGGER = logging.getLogger("lakelog")
 
 
+@operation
 @survives_lost_executors
 def merge_topic(
     context: TopicContext,

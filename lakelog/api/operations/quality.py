@@ -5,6 +5,7 @@ from __future__ import annotations
 import logging
 
 from lakelog.api.binding.context import TopicContext
+from lakelog.api.binding.decorator import operation
 from lakelog.errors import InvalidRequest
 from lakelog.model.results import Initialized, Verdict
 from lakelog.quality import audit, profile
@@ -12,6 +13,7 @@ from lakelog.quality import audit, profile
 LOGGER = logging.getLogger("lakelog")
 
 
+@operation
 def audit_topic(context: TopicContext) -> Verdict:
     """Audit the current version of the latest table with the topic's table suite, and record the verdict."""
     context.refresh()

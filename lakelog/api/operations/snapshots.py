@@ -6,6 +6,7 @@ import logging
 from dataclasses import replace
 
 from lakelog.api.binding.context import TopicContext
+from lakelog.api.binding.decorator import operation
 from lakelog.api.operations.inspection import read_snapshot_entries
 from lakelog.api.operations.merge import merge_topic
 from lakelog.api.operations.retained_data import expire_quarantined
@@ -30,8 +31,14 @@ from lakelog.storage import table_properties
 LOGGER = logging.getLogger("lakelog")
 
 
+@operation
 def take_snapshot(
-    context: TopicContext, name: str | None, *, lifetime_ms: int | None, note: str | None, at: Point
+    context: TopicContext,
+    name: str | None = None,
+    *,
+    lifetime_ms: int | None = None,
+    note: str | None = None,
+    at: Point = None,
 ) -> Snapshot:
     """Merge, then take a snapshot of the latest table that can be queried, compared and restored."""
     entries = None

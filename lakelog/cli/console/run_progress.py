@@ -10,7 +10,8 @@ from collections.abc import Callable, Iterator, Sequence
 from dataclasses import replace
 from functools import partial
 
-from lakelog.api.base_lake import BaseLake
+from lakelog.api.binding.access import get_context
+from lakelog.api.binding.lake_context import LakeContext
 from lakelog.cli.console import output, reports, root
 from lakelog.cli.console.context import CommandContext
 from lakelog.cli.console.failure import convert_failure
@@ -49,9 +50,9 @@ class TerminalCaller(Caller):
         """Fail on problems that are visible in the local file system."""
         root.validate_lake(settings, topics, writing=True, creating=bool(settings.databases) and not topics)
 
-    def open_lake(self, settings: Settings) -> BaseLake:
+    def open_lake(self, settings: Settings) -> LakeContext:
         """Start Spark behind a spinner."""
-        return self.call.start_spark(settings)
+        return get_context(self.call.start_spark(settings))
 
     def convert_error(self, error: BaseException) -> LakelogError:
         """Convert whatever ended a run, and show its traceback with ``--debug``."""

@@ -12,6 +12,7 @@ from collections.abc import Callable, Iterator, Sequence
 from dataclasses import dataclass, field, replace
 from typing import TYPE_CHECKING
 
+from lakelog.api.binding.access import get_context
 from lakelog.errors import InvalidRequest, LakelogError, NotReady
 from lakelog.ingest.options import KAFKA_OPTIONS
 from lakelog.job.commands.each_topic import TopicOutcomes, apply_to_topics, find_failure, list_topics
@@ -174,11 +175,10 @@ def _append(work: JobContext) -> Outcome:
     topic = work.topic
     args = work.given
     if not args.files:
-        for warning in require_applied(work.settings, topic._context, lambda: work.lake):
+        for warning in require_applied(work.settings, get_context(topic), lambda: get_context(work.lake)):
             warn(warning)
-        return Outcome(
-            json.dumps({"sources": [result.to_dict() for result in append_unless_paused(topic, work.sources)]})
-        )
+        results = append_unless_paused(get_context(topic), work.sources)
+        return Outcome(json.dumps({"sources": [result.to_dict() for result in results]}))
     files = [path for named in args.files for path in expand_glob(named)]
     return Outcome(topic.append(files, **parse_inputs(vars(args)), token=args.token).to_json())
 
@@ -187,7 +187,8 @@ def _apply(work: JobContext) -> Outcome:
     from lakelog.run.databases import apply_settings
 
     try:
-        return Outcome(apply_settings(work.lake, work.settings, work.given.topic, dry_run=work.given.dry_run).to_json())
+        applied = apply_settings(get_context(work.lake), work.settings, work.given.topic, dry_run=work.given.dry_run)
+        return Outcome(applied.to_json())
     except LakelogError as error:
         return build_failure(error, report=error.results[0].to_json() if error.results else None)
 
@@ -246,7 +247,7 @@ def _snapshot(work: JobContext) -> Outcome:
     if args.name is None:
         raise InvalidRequest("--all requires --name.")
     taken = snapshot_lake(
-        work.lake._context, args.name, keep=args.keep, note=args.note, at=args.at, on_skip=skipped.__setitem__
+        get_context(work.lake), args.name, keep=args.keep, note=args.note, at=args.at, on_skip=skipped.__setitem__
     )
     return Outcome(json.dumps({"snapshots": [result.to_dict() for result in taken], "skipped": skipped}))
 
@@ -261,7 +262,9 @@ def _restore(work: JobContext) -> Outcome:
         results, error = capture(lambda: [work.topic.restore(args.to, **options)])
         return _report_change(results[0].to_json(), error)
     skipped = dict[str, str]()
-    results, error = capture(lambda: restore_lake(work.lake._context, args.to, on_skip=skipped.__setitem__, **options))
+    results, error = capture(
+        lambda: restore_lake(get_context(work.lake), args.to, on_skip=skipped.__setitem__, **options)
+    )
     report = {"restored": [result.to_dict() for result in results], "skipped": skipped}
     return _report_change(json.dumps(report, default=str), error)
 
@@ -339,7 +342,7 @@ def _repair(work: JobContext) -> Outcome:
 def _upgrade(work: JobContext) -> Outcome:
     from lakelog.project.upgrade import upgrade_project
 
-    return Outcome(upgrade_project(work.lake._context, work.settings, dry_run=work.given.dry_run).to_json())
+    return Outcome(upgrade_project(get_context(work.lake), work.settings, dry_run=work.given.dry_run).to_json())
 
 
 def _doctor(work: JobContext) -> Outcome:

@@ -9,6 +9,7 @@ from collections.abc import Callable, Collection, Iterator
 from dataclasses import replace
 
 from lakelog.api.base_lake import BaseLake
+from lakelog.api.binding.access import get_context
 from lakelog.comparison.difference_report import report_differences
 from lakelog.comparison.verdict import judge
 from lakelog.errors import InvalidConfig, InvalidRequest, LakelogError, extend_message
@@ -54,7 +55,7 @@ def compare_topics(
         raise InvalidRequest(choose_hint("confirm requires repair=True.", "--confirm requires --repair."))
     if options.ignore_columns and options.with_table is None:
         raise InvalidRequest(f"{name_option(OPTION)} requires {choose_hint('with_table', '--with')}.")
-    with own_session.run_operation(lake._context.session):
+    with own_session.run_operation(get_context(lake).session):
         if options.with_table is not None:
             return _Comparer(lake, settings, options, say).compare_with(topic, options.with_table)
         return _Comparer(lake, settings, options, say).compare(
@@ -64,7 +65,7 @@ def compare_topics(
 
 class _Comparer:
     def __init__(self, lake: BaseLake, settings: Settings, options: CompareFlags, say: Callable[[str], None]) -> None:
-        self._lake = lake
+        self._lake = get_context(lake)
         self._settings = settings
         self._options = options
         self._say = say
@@ -85,7 +86,7 @@ class _Comparer:
         comparisons: dict[str, Comparison] = {}
         for name, table in tables.items():
             with self._catch(name):
-                comparisons[name] = Comparison(self._lake.topic(name), table, is_direct=name in direct)
+                comparisons[name] = Comparison(self._lake.open_registered(name), table, is_direct=name in direct)
         self._await_changes(comparisons, direct)
         for name, comparison in comparisons.items():
             with self._catch(name):
@@ -108,23 +109,23 @@ class _Comparer:
         table = TableSource(resolve_root(location, os.getcwd())).ref
         with self._catch(name):
             # The topic cannot be behind a version that is chosen before its sources are loaded.
-            version = read_latest_version(self._lake.topic(name).spark, table)
+            version = read_latest_version(self._lake.open_registered(name).spark, table)
             self._change_ignored_columns(name, table)
             loads = not self._options.no_load
             settings, _ = prepare_databases(self._settings, Engines.of(self._lake), [name], writes=loads)
             sources = settings.sources.get(name, ())
             if loads:
                 self._load_or_fail(settings, name)
-            log = self._lake.topic(name).log
+            log = self._lake.open_registered(name).log
             lacks_sources = not sources and bool(ledger.list_sources(log))
             warnings = (
                 ["The configuration has none of its sources, so nothing new was loaded."] if lacks_sources else []
             )
-            scope = add_rules(find_scope(self._lake.topic(name), sources), sources)
+            scope = add_rules(find_scope(self._lake.open_registered(name), sources), sources)
 
             def report(_: object) -> ComparedWithTable:
-                topic = self._lake.topic(name)
-                properties = topic._context.properties
+                topic = self._lake.open_registered(name)
+                properties = topic.properties
                 verdict = judge(
                     log,
                     properties,
@@ -134,7 +135,10 @@ class _Comparer:
                     is_trial=is_trial_of(log, properties, table),
                     is_loaded=loads and not lacks_sources,
                 )
-                doubts = [*verdict.list_doubts(), *explain_differences(topic, sources, verdict.differences)]
+                doubts = [
+                    *verdict.list_doubts(),
+                    *explain_differences(topic, sources, verdict.differences),
+                ]
                 return report_differences(log, verdict, [*warnings, *verdict.predict_stop(), *doubts])
 
             result = repeat_if_lost(name, report)
@@ -145,9 +149,9 @@ class _Comparer:
 
     def _change_ignored_columns(self, name: str, table: TableRef) -> None:
         if request := self._options.ignore_columns:
-            topic = self._lake.topic(name)
+            topic = self._lake.open_registered(name)
             others = Definition.read(topic.spark, table).schema.names
-            stored = IgnoredColumns.parse(topic._context.properties)
+            stored = IgnoredColumns.parse(topic.properties)
             store_columns(topic, stored.add_request(request, topic.types, others))
 
     def _find_tables(self, names: Collection[str]) -> tuple[Settings, dict[str, JdbcSource]]:
@@ -167,7 +171,7 @@ class _Comparer:
             if name not in tables and name not in own.topics:
                 for source in settings.sources.get(name, ()):
                     with self._catch(name):
-                        source.check(self._lake.topic(name))
+                        source.check(self._lake.open_registered(name))
         return settings, dict(sorted(tables.items()))
 
     @contextlib.contextmanager
@@ -201,7 +205,7 @@ class _Comparer:
 
     def _append(self, settings: Settings, name: str) -> None:
         if sources := settings.sources.get(name):
-            if count := sum(taken.records for taken in append_from(self._lake.topic(name), sources)):
+            if count := sum(taken.records for taken in append_from(self._lake.open_registered(name), sources)):
                 self._say(f"{name}: loaded {format_count(count, 'pending change')}")
 
     def _await_changes(self, comparisons: dict[str, Comparison], direct: Collection[str]) -> None:

@@ -6,6 +6,7 @@ from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass, replace
 from typing import TYPE_CHECKING, Any, TypeVar
 
+from lakelog.api.binding.access import get_context
 from lakelog.errors import InvalidRequest
 from lakelog.ingest.options import INPUT_OPTIONS
 from lakelog.model.options import Option, list_options, option, select_fields
@@ -119,7 +120,9 @@ class BackfillFlags(Flags):
         from lakelog.backfill.backfill import backfill_topic
         from lakelog.backfill.successor import BackfillOptions
 
-        return backfill_topic(lake, settings, topic, BackfillOptions(**vars(self)), before_switch=before_switch)
+        return backfill_topic(
+            get_context(lake), settings, topic, BackfillOptions(**vars(self)), before_switch=before_switch
+        )
 
 
 @dataclass(frozen=True)
@@ -295,7 +298,7 @@ class RepairFlags(Flags):
         """Return `repair` for each of these topics. A loss that they share uses up the confirmation for them all."""
         from lakelog.api.operations.repair.lake import has_shared_losses
 
-        is_shared = self.confirm and len(names) > 1 and has_shared_losses(lake._context)
+        is_shared = self.confirm and len(names) > 1 and has_shared_losses(get_context(lake))
         later = replace(self, confirm=False) if is_shared else self
         return lambda name: (self if name == names[0] else later).repair(lake, name)
 
@@ -303,7 +306,7 @@ class RepairFlags(Flags):
         """List the topics of ``--all``, including those that the lake's list has lost."""
         from lakelog.api.operations.repair.lake import list_repairable
 
-        return list_repairable(lake._context)
+        return list_repairable(get_context(lake))
 
 
 @dataclass(frozen=True)

@@ -14,6 +14,7 @@ from pathlib import Path
 from typing import TYPE_CHECKING
 
 from lakelog.api.base_lake import BaseLake
+from lakelog.api.binding.access import get_context
 from lakelog.erasure.receipt import RESTRICTED_REMEDY
 from lakelog.errors import UNSUPPORTED_FEATURE, ExpectedOffsetMismatch, LakelogError, NotFound, NotReady
 from lakelog.job.commands.self_test_plans import PlanTest
@@ -259,7 +260,7 @@ class SelfTest:
 
     def run_job(self) -> str:
         """Merge the changes in a scheduled run."""
-        (report,) = list_runs(start_run(Settings, RunOptions(self.name), lake=self.lake))
+        (report,) = list_runs(start_run(Settings, RunOptions(self.name), lake=get_context(self.lake)))
         if report.error and report.error["error"] == Interrupted.name:
             raise KeyboardInterrupt
         if report.error:
@@ -406,7 +407,7 @@ class SelfTest:
         source = JdbcSource(JdbcConnection(DERBY_URL, driver=DERBY_DRIVER), "SYS.SYSSCHEMAS")
         had_log = DERBY_LOG.exists()
         try:
-            records = source.append(topic).records
+            records = source.append(get_context(topic)).records
         except NotReady as error:
             raise Skipped(str(error)) from error
         finally:

@@ -12,11 +12,11 @@ import threading
 from collections.abc import Iterator
 from dataclasses import replace
 
-from lakelog.api.base_lake import BaseLake
+from lakelog.api.binding.lake_context import LakeContext
 from lakelog.model.names import to_local_path
 from lakelog.model.waiting import run_in_background
 from lakelog.run.leases import runs_table
-from lakelog.run.leases.lease import HUNG_AFTER_MS, Lease, get_session, read_newest
+from lakelog.run.leases.lease import HUNG_AFTER_MS, Lease, read_newest
 from lakelog.storage.deltars.stores import explain_unwritable
 from lakelog.storage.deltars.table import Table
 from lakelog.storage.location import resolve_local_path
@@ -27,10 +27,10 @@ MAX_INTERVAL_SECONDS = 30.0
 
 
 @contextlib.contextmanager
-def keep_alive(lake: BaseLake, lease: Lease, *, lease_ms: int) -> Iterator[None]:
+def keep_alive(lake: LakeContext, lease: Lease, *, lease_ms: int) -> Iterator[None]:
     """Renew a lease whenever half of it has elapsed, for at most `HUNG_AFTER_MS` or until another run takes over."""
     # Spark may resolve a path that looks local on another machine, or on its default file system.
-    remote = to_local_path(lake.root) is not None and resolve_local_path(get_session(lake), lake.root) is None
+    remote = to_local_path(lake.root) is not None and resolve_local_path(lake.session, lake.root) is None
     if remote or explain_unwritable(lake.root):
         yield
         return
@@ -38,7 +38,7 @@ def keep_alive(lake: BaseLake, lease: Lease, *, lease_ms: int) -> Iterator[None]
         yield
 
 
-def _renew_until_stopped(lake: BaseLake, lease: Lease, lease_ms: int, ended: threading.Event) -> None:
+def _renew_until_stopped(lake: LakeContext, lease: Lease, lease_ms: int, ended: threading.Event) -> None:
     started = lake.clock()
     table = runs_table.get_runs_table(lake.root)
     while not ended.wait(min(MAX_INTERVAL_SECONDS, lease_ms / 8000)):

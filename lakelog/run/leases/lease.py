@@ -20,8 +20,9 @@ from dataclasses import dataclass, field, replace
 from types import MappingProxyType
 from typing import TYPE_CHECKING, Any
 
-from lakelog.api.base_lake import BaseLake
+from lakelog.api.binding.lake_context import LakeContext
 from lakelog.api.binding.lake_table import RUNS_SCHEMA
+from lakelog.api.operations.topics.lake_settings import describe_defaults
 from lakelog.errors import Conflict
 from lakelog.model.records import as_datetime
 from lakelog.model.retry import MAX_ATTEMPTS, Attempts, raise_if_locked
@@ -100,7 +101,7 @@ class Lease:
 
 
 def acquire(
-    lake: BaseLake,
+    lake: LakeContext,
     topic: str,
     run: str,
     *,
@@ -137,7 +138,7 @@ def acquire(
 
 
 def acquire_free(
-    lake: BaseLake, run_ids: Mapping[str, str], *, lease_ms: int = LEASE_MS, known: Reports = NO_REPORTS
+    lake: LakeContext, run_ids: Mapping[str, str], *, lease_ms: int = LEASE_MS, known: Reports = NO_REPORTS
 ) -> dict[str, Lease]:
     """Acquire the leases of those topics that no other run holds. Return each topic's lease, whoever holds it.
 
@@ -149,7 +150,7 @@ def acquire_free(
     Raises:
         Conflict: Every attempt hit a commit conflict on the runs table.
     """
-    spark = get_session(lake)
+    spark = lake.session
     ref = runs_table.get_runs_table(lake.root)
     names = ", ".join(run_ids)
     offered: dict[str, Lease] = {}
@@ -209,7 +210,7 @@ def _try_insert(spark: SparkSession | None, table: TableReader, leases: Sequence
     return True
 
 
-def renew_if_due(lake: BaseLake, lease: Lease, *, lease_ms: int = LEASE_MS) -> Lease:
+def renew_if_due(lake: LakeContext, lease: Lease, *, lease_ms: int = LEASE_MS) -> Lease:
     """Renew a lease if half of it has elapsed. After a commit conflict, return it unchanged.
 
     Raises:
@@ -218,7 +219,7 @@ def renew_if_due(lake: BaseLake, lease: Lease, *, lease_ms: int = LEASE_MS) -> L
     now = lake.clock()
     if now < lease.until - lease_ms // 2:
         return lease
-    spark = get_session(lake)
+    spark = lake.session
     table = runs_table.get_runs_table(lake.root)
     last = read_newest(open_table(spark, table)).get(lease.topic)
     if last is not None and last.number > lease.number:
@@ -306,16 +307,16 @@ def _read_reports(table: TableReader, leases: Sequence[Lease]) -> dict[str, Any]
     return {row["run_id"]: json.loads(row["report"]) for row in rows}
 
 
-def compact_if_due(lake: BaseLake) -> bool:
+def compact_if_due(lake: LakeContext) -> bool:
     """Compact the runs table if it has many files, and drop the rows that are past ``run.retention.ms``.
 
     Return False if that is due, but needs a Spark session.
     """
-    spark = get_session(lake)
+    spark = lake.session
     table = runs_table.get_runs_table(lake.root)
 
     def find_expiry() -> runs_table.Expiry:
-        settings = {item["name"]: item for item in lake.describe()}
+        settings = {item["name"]: item for item in describe_defaults(lake)}
         retention = int(settings["run.retention.ms"]["value"])
         now = lake.clock()
         kept = [lease.run for lease in read_newest(open_table(spark, table)).values()]
@@ -324,11 +325,6 @@ def compact_if_due(lake: BaseLake) -> bool:
         )
 
     return runs_table.compact_if_due(spark, table, find_expiry)
-
-
-def get_session(lake: BaseLake) -> SparkSession | None:
-    """Return the lake's Spark session, or None if it has none."""
-    return lake.spark if lake.has_session else None
 
 
 def build_in_progress_error(last: Lease, now: int, *, waited: bool) -> Conflict:

@@ -7,7 +7,7 @@ import re
 from collections.abc import Mapping, Sequence
 from typing import Any
 
-from lakelog.api.topic import Topic
+from lakelog.api.binding.context import TopicContext
 from lakelog.errors import UNSUPPORTED_FEATURE
 from lakelog.model.results import DONE, NOTHING, Step
 from lakelog.model.text import format_count
@@ -19,7 +19,9 @@ UNITS = {"file": "file", "version": "version", "range": "message", "read": "row"
 MAX_UNFINISHED = 100
 
 
-def measure_backlog(topic: Topic, sources: Sequence[Source], errors: list[str] | None = None) -> list[dict[str, Any]]:
+def measure_backlog(
+    topic: TopicContext, sources: Sequence[Source], errors: list[str] | None = None
+) -> list[dict[str, Any]]:
     """Measure the sources that can be asked without Spark, and leave out the others. Failures go to ``errors``."""
     entries = []
     for source in sources:
@@ -33,7 +35,9 @@ def measure_backlog(topic: Topic, sources: Sequence[Source], errors: list[str] |
     return entries
 
 
-def find_backlog_after_run(topic: Topic, sources: Sequence[Source], steps: Sequence[Step]) -> list[dict[str, Any]]:
+def find_backlog_after_run(
+    topic: TopicContext, sources: Sequence[Source], steps: Sequence[Step]
+) -> list[dict[str, Any]]:
     """Return what a run left in its sources.
 
     A successful append leaves nothing that it could see, so a source is asked only for what came since.

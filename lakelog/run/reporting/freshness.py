@@ -8,8 +8,8 @@ from collections.abc import Collection, Mapping, Sequence
 from dataclasses import dataclass, field
 from typing import Any, NamedTuple
 
-from lakelog.api.base_lake import BaseLake, system_clock
-from lakelog.api.topic import Topic
+from lakelog.api.binding.context import TopicContext
+from lakelog.api.binding.lake_context import LakeContext, system_clock
 from lakelog.errors import UNSUPPORTED_FEATURE, LakelogError
 from lakelog.model.hints import readdress_commands
 from lakelog.model.names import quote_literal
@@ -106,14 +106,14 @@ def read_last_runs(
 
 
 def read_freshness(
-    lake: BaseLake, topics: Sequence[Topic], sources: Mapping[str, Sequence[Source]]
+    lake: LakeContext, topics: Sequence[TopicContext], sources: Mapping[str, Sequence[Source]]
 ) -> dict[str, Freshness]:
     """Return the freshness of topics. The given sources are measured now; for others, the last run's figure counts."""
     last_runs: dict[str, LastRun] = {}
     leases: dict[str, lease.Lease] = {}
     unreadable = []
     try:
-        table = open_table(lease.get_session(lake), runs_table.get_runs_table(lake.root))
+        table = open_table(lake.session, runs_table.get_runs_table(lake.root))
         last_runs = read_last_runs(table, now=lake.clock())
         leases = lease.read_latest(table, [topic.name for topic in topics])
     except (LakelogError, ValueError) as error:
@@ -134,7 +134,7 @@ def read_freshness(
     }
 
 
-def _check_published(topic: Topic) -> list[str]:
+def _check_published(topic: TopicContext) -> list[str]:
     """Report lost files of the published table. Its history does not show them, so idle runs go on succeeding."""
     try:
         with hints_for_topic(topic.name):
@@ -145,7 +145,7 @@ def _check_published(topic: Topic) -> list[str]:
 
 
 def _build_freshness(
-    topic: Topic,
+    topic: TopicContext,
     sources: Sequence[Source],
     last: LastRun | None,
     held: lease.Lease | None,

@@ -15,7 +15,7 @@ from lakelog.sources.protocol import Source
 from lakelog.storage import table_properties
 
 if TYPE_CHECKING:
-    from lakelog.api.topic import Topic
+    from lakelog.api.binding.context import TopicContext
 
 
 def describe_code(sources: Sequence[Source]) -> dict[str, str]:
@@ -24,7 +24,7 @@ def describe_code(sources: Sequence[Source]) -> dict[str, str]:
     return {TRIAL_CODE: json.dumps({name: [digest] for name, digest in digests.items()})} if digests else {}
 
 
-def record_code(topic: Topic, sources: Sequence[Source]) -> None:
+def record_code(topic: TopicContext, sources: Sequence[Source]) -> None:
     """Add the code with which a trial is about to load, so that an edit shows even if it is taken back later."""
     stored = _read_digests(topic)
     current = _digest_sources(sources) if stored else {}
@@ -36,7 +36,7 @@ def record_code(topic: Topic, sources: Sequence[Source]) -> None:
         topic.refresh()
 
 
-def warn_of_changed_code(topic: Topic, sources: Sequence[Source]) -> list[str]:
+def warn_of_changed_code(topic: TopicContext, sources: Sequence[Source]) -> list[str]:
     """Return a warning for each transform that has had other code or arguments during the trial."""
     stored = _read_digests(topic)
     current = _digest_sources(sources) if stored else {}
@@ -48,9 +48,9 @@ def warn_of_changed_code(topic: Topic, sources: Sequence[Source]) -> list[str]:
     ]
 
 
-def _read_digests(topic: Topic) -> dict[str, list[str]]:
+def _read_digests(topic: TopicContext) -> dict[str, list[str]]:
     """Return the stored digests by the sources' ledger keys. After the switch, a change needs no mention."""
-    digests = TRIAL_CODE.read(topic._context.properties, topic.name)
+    digests = TRIAL_CODE.read(topic.properties, topic.name)
     return digests if digests and topic.config.text(SETTING) == "true" else {}
 
 

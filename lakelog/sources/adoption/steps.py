@@ -13,6 +13,7 @@ from typing import TYPE_CHECKING
 
 from lakelog.api.operations.appending.append import append_prepared, read_current_rows
 from lakelog.api.operations.appending.checklist import COPIED_ROW_CHECKS
+from lakelog.api.operations.topics.configuration import configure_topic
 from lakelog.checks import adopted_keys
 from lakelog.errors import Damaged, GateFailed, InvalidRequest, NotFound, Refused
 from lakelog.ingest.inputs.mapping import translate_mapping_errors
@@ -45,7 +46,7 @@ from lakelog.storage import own_session, tables
 if TYPE_CHECKING:
     from pyspark.sql import DataFrame
 
-    from lakelog.api.topic import Topic
+    from lakelog.api.binding.context import TopicContext
 
 POSITION_UNKNOWN = "POSITION_UNKNOWN"
 NOTHING_LOADED = "Nothing was loaded, and the table is unchanged."
@@ -53,7 +54,7 @@ NOTHING_LOADED = "Nothing was loaded, and the table is unchanged."
 
 @own_session.open_scope()
 def take_over(
-    topic: Topic, sources: Sequence[Source], *, as_options: bool = False, is_accepted: bool = False
+    topic: TopicContext, sources: Sequence[Source], *, as_options: bool = False, is_accepted: bool = False
 ) -> list[str]:
     """Move the sources of an adopted topic to the old job's position, unless that is done. Return warnings.
 
@@ -70,15 +71,15 @@ def take_over(
     Cost: the first call reads each source up to four times, and joins its keys with the latest table.
     """
     record_code(topic, sources)
-    state = Takeover.parse(topic._context.properties)
+    state = Takeover.parse(topic.properties)
     if state is None or (not state.unsampled and state.has_positions(read_log_end(topic.log).epoch)):
         return []
     with own_session.run_operation(topic.log.spark):
-        epoch = topic._context.prepare_write().epoch
-        state = Takeover.parse(topic._context.properties) or state
+        epoch = topic.prepare_write().epoch
+        state = Takeover.parse(topic.properties) or state
         identities = state.sources or [source.identity for source in sources]
         unsampled = set(state.unsampled if state.sources else identities)
-        is_accepted = is_accepted or is_on_trial(topic.log, topic._context.properties)
+        is_accepted = is_accepted or is_on_trial(topic.log, topic.properties)
         notes: list[str] = []
         differences = list(state.differences)
         for source in (source for source in sources if source.identity in identities):
@@ -131,9 +132,11 @@ def _advise_filling(name: str) -> str:
 class _Steps:
     """The steps for one source. ``notes`` collects their warnings, and ``differences`` those of `check_mapping`."""
 
-    def __init__(self, topic: Topic, source: Source, replay: Replay, *, as_options: bool, is_accepted: bool) -> None:
+    def __init__(
+        self, topic: TopicContext, source: Source, replay: Replay, *, as_options: bool, is_accepted: bool
+    ) -> None:
         self.topic = topic
-        self.context = topic._context
+        self.context = topic
         self.source = source
         self.replay = replay
         self.as_options = as_options
@@ -160,7 +163,7 @@ class _Steps:
                 columns=missing,
             )
         if names:
-            self.topic.configure({KEPT_COLUMNS: ",".join([*self.topic.config.names(KEPT_COLUMNS), *names])})
+            configure_topic(self.topic, {KEPT_COLUMNS: ",".join([*self.topic.config.names(KEPT_COLUMNS), *names])})
 
     def ignore_volatile_columns(self, sources: Sequence[Source]) -> None:
         """Put the columns that would differ from every adopted row on the topic's list, unless that is done."""

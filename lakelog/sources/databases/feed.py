@@ -10,7 +10,7 @@ from typing import TYPE_CHECKING, ClassVar
 if TYPE_CHECKING:
     from pyspark.sql import Column, Row
 
-    from lakelog.api.topic import Topic
+    from lakelog.api.binding.context import TopicContext
     from lakelog.errors import LakelogError
     from lakelog.log.ledger import SourceToken
     from lakelog.sources.databases.chunks import Chunk
@@ -44,7 +44,7 @@ class Feed[Demand](ABC):
     UNIT: ClassVar[str]
 
     @abstractmethod
-    def find_demand(self, topic: Topic, source: str, origin: str) -> Demand | None:
+    def find_demand(self, topic: TopicContext, source: str, origin: str) -> Demand | None:
         """Find the scanned messages of an origin that a topic's ledger lacks under the name ``source``, if any."""
 
     @abstractmethod

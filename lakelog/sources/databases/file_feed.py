@@ -27,7 +27,7 @@ from lakelog.storage import tables
 if TYPE_CHECKING:
     from pyspark.sql import Row
 
-    from lakelog.api.topic import Topic
+    from lakelog.api.binding.context import TopicContext
 
 NAMELESS_TOMBSTONES = (
     "Tombstones that do not name their table were skipped. That is harmless if their delete events were loaded. If the"
@@ -72,7 +72,7 @@ class FileFeed(Feed[FileDemand]):
         """Whether a file is new or has changed."""
         return not all(map(self._is_scanned, self._files))
 
-    def find_demand(self, topic: Topic, source: str, origin: str) -> FileDemand | None:
+    def find_demand(self, topic: TopicContext, source: str, origin: str) -> FileDemand | None:
         """Find the new files as a directory source does, among those that have the origin."""
         own = replace(self._source, name=source)
         files = [file for file in self._files if origin in self._scanned.get(file.name, {}).get("tables", ())]

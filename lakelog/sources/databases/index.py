@@ -14,7 +14,7 @@ from lakelog.storage.reader import select_if_exists
 from lakelog.storage.small_table import SmallTable
 
 if TYPE_CHECKING:
-    from lakelog.api.base_lake import BaseLake
+    from lakelog.api.binding.lake_context import LakeContext
 
 COLUMNS = "stream STRING, kind STRING, name STRING, content STRING"
 
@@ -22,11 +22,11 @@ COLUMNS = "stream STRING, kind STRING, name STRING, content STRING"
 class StreamIndex:
     """One stream's rows. Each has a kind (``table``, ``file`` or ``kafka``), a name, and a JSON object."""
 
-    def __init__(self, lake: BaseLake, stream: str) -> None:
+    def __init__(self, lake: LakeContext, stream: str) -> None:
         self._table = TableRef.of(lake.root, "_lakelog", "streams")
         self._stream = stream
         query = "SELECT kind, name, content FROM t WHERE stream = :stream"
-        rows = select_if_exists(lake._context.session, self._table, query, stream=stream) if lake.is_lake() else []
+        rows = select_if_exists(lake.session, self._table, query, stream=stream) if lake.is_lake() else []
         self._stored = {(row["kind"], row["name"]): row["content"] for row in rows}
         self._entries: dict[str, dict[str, Any]] = {}
         for (kind, name), content in self._stored.items():
@@ -43,7 +43,7 @@ class StreamIndex:
             for name, content in entries.items()
         }
 
-    def overwrite(self, lake: BaseLake) -> None:
+    def overwrite(self, lake: LakeContext) -> None:
         """Store all entries if any has changed, in one commit. For a few entries, this is cheaper than `save`."""
         current = self._encode()
         if current != self._stored and lake.is_lake():
@@ -51,7 +51,7 @@ class StreamIndex:
             SmallTable(self._table, COLUMNS).replace(lake.spark, rows, where=f"stream = {quote_literal(self._stream)}")
             self._stored = current
 
-    def save(self, lake: BaseLake) -> None:
+    def save(self, lake: LakeContext) -> None:
         """Store the entries that have changed, in one commit."""
         current = self._encode()
         keys = [key for key in {**self._stored, **current} if self._stored.get(key) != current.get(key)]

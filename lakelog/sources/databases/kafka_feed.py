@@ -37,7 +37,7 @@ from lakelog.sources.kafka.source import KafkaSource
 if TYPE_CHECKING:
     from pyspark.sql import Row
 
-    from lakelog.api.topic import Topic
+    from lakelog.api.binding.context import TopicContext
 
 # A Kafka topic and a partition, and the offsets [first, end) in each of several.
 Partition = tuple[str, int]
@@ -156,7 +156,7 @@ class KafkaFeed(Feed[KafkaDemand]):
         """Whether a partition ends after its scanned part."""
         return any(self._get(partition)["end"] < end for partition, end in self._ends.items())
 
-    def find_demand(self, topic: Topic, source: str, origin: str) -> KafkaDemand | None:
+    def find_demand(self, topic: TopicContext, source: str, origin: str) -> KafkaDemand | None:
         """Compare the ledger with the origin's ranges. Raise `Refused` if Kafka has deleted a part of the demand."""
         epoch = read_log_end(topic.log).epoch
         identity = f"kafka {source}"

@@ -13,10 +13,10 @@ from collections.abc import Callable, Collection, Iterable, Mapping
 from dataclasses import dataclass, field
 from typing import Any
 
-from lakelog.api.base_lake import BaseLake
+from lakelog.api.binding.context import TopicContext
+from lakelog.api.binding.lake_context import LakeContext
 from lakelog.api.operations.topics import lifecycle
 from lakelog.api.operations.topics.declarations import apply_declarations
-from lakelog.api.topic import Topic
 from lakelog.errors import (
     NOTHING_WRITTEN,
     Invalid,
@@ -74,21 +74,21 @@ class FailedSource(DatabaseSource):
         """Return the database's name."""
         return {"name": self.name}
 
-    def check(self, topic: Topic) -> None:
+    def check(self, topic: TopicContext) -> None:
         """Raise the database's error."""
         raise self.error
 
-    def append(self, topic: Topic, on_progress: ProgressCallback = ignore_progress) -> Taken:
+    def append(self, topic: TopicContext, on_progress: ProgressCallback = ignore_progress) -> Taken:
         """Raise the database's error."""
         raise self.error
 
 
-def read_owners(lake: BaseLake, open_topic: Callable[[str], Topic] | None = None) -> dict[str, str]:
+def read_owners(lake: LakeContext, open_topic: Callable[[str], TopicContext] | None = None) -> dict[str, str]:
     """Return the ``replica.of`` of each topic that can be opened, which is blank for most. Starts no Spark job."""
-    owners = dict.fromkeys(lake.topics() if lake.is_lake() else [], "")
+    owners = dict.fromkeys(lake.list_topics() if lake.is_lake() else [], "")
     for name in owners:
         with contextlib.suppress(LakelogError):
-            owners[name] = (open_topic or lake.topic)(name).config.text(REPLICA_OF)
+            owners[name] = (open_topic or lake.open_registered)(name).config.text(REPLICA_OF)
     return owners
 
 
@@ -181,7 +181,7 @@ class DatabasePlan:
         if name not in self._owners or not options.get("key_columns"):
             return None
         wanted = [options.get("rename_columns", {}).get(column, column) for column in options["key_columns"]]
-        actual = list_names("key", self._lakes.cheapest.topic(name).types.key)
+        actual = list_names("key", self._lakes.cheapest.open_registered(name).types.key)
         if {*map(fold_name, wanted)} == {*map(fold_name, actual)}:
             return None
         # After a key column is renamed, the setting or the topic has the old name. The load follows the rename.
@@ -337,7 +337,7 @@ class DatabasePlan:
         if not missing:
             return
         self._warn_of_history(missing.values())
-        lake_table = self._lakes.start_spark()._context.table
+        lake_table = self._lakes.start_spark().table
         if lake_table.properties() is None:
             lake_table.create()
         unregistered: dict[str, str] = {}
@@ -367,11 +367,11 @@ class DatabasePlan:
             raise
         register()
 
-    def _create(self, lake: BaseLake, name: str, label: str, unregistered: dict[str, str]) -> None:
+    def _create(self, lake: LakeContext, name: str, label: str, unregistered: dict[str, str]) -> None:
         declared = self.declarations[name]
         try:
             lifecycle.create_topic(
-                lake._context,
+                lake,
                 name,
                 key=declared.key,
                 value=declared.value,
@@ -381,7 +381,7 @@ class DatabasePlan:
             )
         except LakelogError as error:
             # Another run has created it, or this call has completed an interrupted creation.
-            if error.name != "TOPIC_ALREADY_EXISTS" or lake.topic(name).config.text(REPLICA_OF) != label:
+            if error.name != "TOPIC_ALREADY_EXISTS" or lake.open_registered(name).config.text(REPLICA_OF) != label:
                 extend_message(error, before=f"{name}:")
                 raise
 

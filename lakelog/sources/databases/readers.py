@@ -9,8 +9,8 @@ from dataclasses import replace
 from functools import cached_property
 from typing import Any, ClassVar, Protocol, TypeVar
 
-from lakelog.api.base_lake import BaseLake
-from lakelog.api.topic import Topic
+from lakelog.api.binding.context import TopicContext
+from lakelog.api.binding.lake_context import LakeContext
 from lakelog.errors import InvalidConfig, InvalidRequest
 from lakelog.ingest.columns import clean_name, fold_name
 from lakelog.ingest.files.detection import DMS_OPERATION
@@ -41,13 +41,13 @@ T = TypeVar("T")
 class Lakes(Protocol):
     """A lake whose Spark session starts on demand. ``started`` is the lake on Spark, once something has needed it."""
 
-    started: BaseLake | None
+    started: LakeContext | None
 
     @property
-    def cheapest(self) -> BaseLake:
+    def cheapest(self) -> LakeContext:
         """The lake without a session if possible."""
 
-    def start_spark(self) -> BaseLake:
+    def start_spark(self) -> LakeContext:
         """Return the lake on Spark."""
 
     def for_each(self, items: Sequence[T], work: Callable[[Lakes, T], object]) -> None:
@@ -71,7 +71,7 @@ class DatabaseSource(Source):
     def list_waiting(self, log: TopicLog) -> None:
         """Return None, because a stream or a slot has the changes of all tables."""
 
-    def check(self, topic: Topic) -> None:
+    def check(self, topic: TopicContext) -> None:
         """Do nothing, because the reader has already read the stream or the slot."""
 
 

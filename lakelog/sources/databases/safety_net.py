@@ -9,7 +9,7 @@ from __future__ import annotations
 
 from typing import Any
 
-from lakelog.api.topic import Topic
+from lakelog.api.binding.context import TopicContext
 from lakelog.model.results.databases import Compared
 from lakelog.sources.jdbc import digests
 from lakelog.sources.jdbc.comparison import Comparison
@@ -47,7 +47,9 @@ class DigestCheck:
         progress: What `finish` has to change in the table's entry.
     """
 
-    def __init__(self, topic: Topic, reader: JdbcTableReader, entry: dict[str, Any], rows: int, share: float) -> None:
+    def __init__(
+        self, topic: TopicContext, reader: JdbcTableReader, entry: dict[str, Any], rows: int, share: float
+    ) -> None:
         self.progress: dict[str, Any] = {}
         self._share = share
         self._now = topic.clock()
@@ -60,7 +62,7 @@ class DigestCheck:
         if scope != digests.NO_KEYS:
             self._comparison = Comparison(topic, reader.source, is_direct=True, scope=scope)
 
-    def _choose_range(self, topic: Topic, reader: JdbcTableReader, rows: int) -> digests.Scope:
+    def _choose_range(self, topic: TopicContext, reader: JdbcTableReader, rows: int) -> digests.Scope:
         """Return the next keys, and note where they end. The last step of a pass takes all that remain."""
         leading = {key[0] for key in reader.table.keys}
         pairs = filter(_is_ordered_alike, digests.pair_columns(topic, reader, "key"))

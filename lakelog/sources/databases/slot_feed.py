@@ -20,7 +20,7 @@ from dataclasses import dataclass, field, replace
 from functools import cached_property
 from typing import Any, NamedTuple
 
-from lakelog.api.topic import Topic
+from lakelog.api.binding.context import TopicContext
 from lakelog.errors import Conflict, Invalid, InvalidRecords, LakelogError
 from lakelog.ingest.columns import clean_name, list_names
 from lakelog.ingest.messages import pgoutput
@@ -169,7 +169,7 @@ class SlotReader(PostgreSQLReader):
     def _read_slot(self, server: Server, logged: Mapping[int, LoggedTable], topics: set[str]) -> None:
         """Bring the publication and the slot up to date, and append the changes of the given topics."""
         # The slot waits for a paused topic as for one that this command leaves out.
-        topics = topics - {name for name, topic in self._topics.items() if topic._context.pause}
+        topics = topics - {name for name, topic in self._topics.items() if topic.pause}
         loads = self._plan_loads(server, logged, self._topics)
         wanted = [load.logged for load in loads.values()]
         for statement in publication.plan_statements(self._slot, server, wanted, logged.values(), self._warn):
@@ -194,18 +194,18 @@ class SlotReader(PostgreSQLReader):
         self._verify(topics)
 
     @cached_property
-    def _topics(self) -> dict[str, Topic]:
+    def _topics(self) -> dict[str, TopicContext]:
         """All topics, including those that this command leaves out."""
         lake = self.lakes.start_spark()
         topics = {}
         if lake.is_lake():
-            for name in lake.topics():
+            for name in lake.list_topics():
                 with contextlib.suppress(LakelogError):
-                    topics[name] = lake.topic(name)
+                    topics[name] = lake.open_registered(name)
         return topics
 
     def _plan_loads(
-        self, server: Server, logged: Mapping[int, LoggedTable], topics: Mapping[str, Topic] | None
+        self, server: Server, logged: Mapping[int, LoggedTable], topics: Mapping[str, TopicContext] | None
     ) -> dict[TableName, _Load]:
         """Choose the tables that the log can serve: those that have one of the topics, or else those that would."""
         loads = {}
@@ -304,7 +304,10 @@ class SlotReader(PostgreSQLReader):
             with self._warn_if_unchecked(load):
                 rows = load.logged.estimated_rows
                 checks.append(
-                    (load, safety_net.DigestCheck(lake.topic(load.topic), load.reader, load.entry, rows, share))
+                    (
+                        load,
+                        safety_net.DigestCheck(lake.open_registered(load.topic), load.reader, load.entry, rows, share),
+                    )
                 )
         is_settled = not any(check.has_suspects for _, check in checks) or self._catch_up(topics)
         for load, check in checks:
@@ -469,7 +472,7 @@ class SlotReader(PostgreSQLReader):
         assert position is not None
         changed = chunk.changed[load.logged.oid]
         with _keep_error(load):
-            topic = lakes.start_spark().topic(load.topic)
+            topic = lakes.start_spark().open_registered(load.topic)
             try:
                 result, label = slot_loading.append_changes(
                     topic,
@@ -560,7 +563,7 @@ class SlotReader(PostgreSQLReader):
             verified_at=None if verified is None else as_datetime(verified),
         )
 
-    def take(self, load: _Load, topic: Topic) -> Taken:
+    def take(self, load: _Load, topic: TopicContext) -> Taken:
         """Report a topic's appends, after reading its whole table if that is necessary."""
         taken = self.report(load)
         load.batches = []
@@ -615,7 +618,7 @@ class TableOfSlot(DatabaseSource):
         """Return the table's settings and the slot's name."""
         return {**self.load.reader.source.describe_settings(), "slot": self.reader.database.section["slot"]}
 
-    def find_backlog(self, topic: Topic) -> Backlog | None:
+    def find_backlog(self, topic: TopicContext) -> Backlog | None:
         """Return the changes that the slot keeps for a failed or paused topic, or an empty backlog if it had none."""
         load = self.load
         if load.waiting:
@@ -627,6 +630,6 @@ class TableOfSlot(DatabaseSource):
         """Return the time of the table's next comparison."""
         return self.load.reader.source.find_due_time(compared)
 
-    def append(self, topic: Topic, on_progress: ProgressCallback = ignore_progress) -> Taken:
+    def append(self, topic: TopicContext, on_progress: ProgressCallback = ignore_progress) -> Taken:
         """Report the table's changes, or read it in full."""
         return self.reader.take(self.load, topic)

@@ -13,7 +13,7 @@ from dataclasses import dataclass, field
 from functools import cached_property
 from typing import TYPE_CHECKING, Any
 
-from lakelog.api.base_lake import BaseLake
+from lakelog.api.binding.lake_context import LakeContext
 from lakelog.errors import UNSUPPORTED_FEATURE, Conflict, InvalidRecords, InvalidRequest, LakelogError, NotReady
 from lakelog.ingest.columns import clean_name
 from lakelog.ingest.messages.decoding import Decoding
@@ -42,7 +42,7 @@ from lakelog.storage import frames
 if TYPE_CHECKING:
     from pyspark.sql import SparkSession
 
-    from lakelog.api.topic import Topic
+    from lakelog.api.binding.context import TopicContext
 
 
 @dataclass
@@ -131,9 +131,9 @@ class StreamReader(DatabaseReader):
     def _find_demand(self, load: _Load) -> Any:
         source = f"{self.database.identity}/{load.table}"
 
-        def find_in(lake: BaseLake) -> Any:
-            topic = lake.topic(load.topic)
-            load.is_paused = topic._context.pause is not None
+        def find_in(lake: LakeContext) -> Any:
+            topic = lake.open_registered(load.topic)
+            load.is_paused = topic.pause is not None
             return self._feed.find_demand(topic, source, load.origin)
 
         try:
@@ -191,13 +191,13 @@ class StreamReader(DatabaseReader):
         """Append a topic's part of the current chunk. An error ends that topic's load, but not the others."""
         lake = self.lakes.start_spark()
         if frames.can_share(spark):
-            self._append_share(load, BaseLake(spark, lake.root, clock=lake.clock))
+            self._append_share(load, LakeContext.open(spark, lake.root, clock=lake.clock))
             return
         # The chunk belongs to one session, whose settings an append changes.
         with self._lock:
             self._append_share(load, lake)
 
-    def _append_share(self, load: _Load, lake: BaseLake) -> None:
+    def _append_share(self, load: _Load, lake: LakeContext) -> None:
         for _ in range(MAX_ATTEMPTS):
             with self._lock:
                 self._refresh(load)
@@ -207,7 +207,7 @@ class StreamReader(DatabaseReader):
                     return
             load.is_known = False
             try:
-                if self._try_share(load, share, lake.topic(load.topic)):
+                if self._try_share(load, share, lake.open_registered(load.topic)):
                     return
             except LakelogError as error:
                 load.error = error
@@ -216,7 +216,7 @@ class StreamReader(DatabaseReader):
             f"{load.topic}: other processes loaded the stream first on {MAX_ATTEMPTS} attempts.", fix="Retry."
         )
 
-    def _try_share(self, load: _Load, share: Share, topic: Topic) -> bool:
+    def _try_share(self, load: _Load, share: Share, topic: TopicContext) -> bool:
         """Append a share, in parts if necessary. Return False if another process has loaded some of it."""
         assert self._chunk is not None
         facts = self._index["table"][load.origin]
@@ -228,7 +228,7 @@ class StreamReader(DatabaseReader):
         self._chunk.require_decodable(load.origin, topic.types)
         records = self._chunk.select(topic.spark, share.condition, count, settings)
         try:
-            result = try_append(topic, records, share.token, share.epoch, **mapping.arguments())
+            result = try_append(topic, records, share.token, share.epoch, mapping=mapping)
         except LakelogError as error:
             parts = self._feed.split_share(load.demand, share, error)
             if not parts:
@@ -285,7 +285,7 @@ class TableOfStream(DatabaseSource):
         assert self.reader.database.stream is not None
         return {**self.reader.database.stream.describe_settings(), "name": self.name, "where": self.mapping.where}
 
-    def find_backlog(self, topic: Topic) -> Backlog | None:
+    def find_backlog(self, topic: TopicContext) -> Backlog | None:
         """Return what waits for a paused topic, or an empty backlog if the stream has nothing for this table."""
         load = self.load
         if waiting := self.reader.count_waiting(load):
@@ -293,7 +293,7 @@ class TableOfStream(DatabaseSource):
         is_idle = load.is_known and load.demand is None and load.error is None and not load.batches
         return Backlog(0, 0, self.reader.report(load, self)) if is_idle else None
 
-    def append(self, topic: Topic, on_progress: ProgressCallback = ignore_progress) -> Taken:
+    def append(self, topic: TopicContext, on_progress: ProgressCallback = ignore_progress) -> Taken:
         """Append the table's new messages."""
         return self.reader.take(self.load, self, topic.spark)
 

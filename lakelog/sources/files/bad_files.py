@@ -31,21 +31,21 @@ from lakelog.sources.files.listing import File
 from lakelog.sources.files.settings import DirectorySettings
 
 if TYPE_CHECKING:
-    from lakelog.api.topic import Topic
+    from lakelog.api.binding.context import TopicContext
 
 # The ledger keeps this for good, so it must not quote the file, whose rows may have to be erased.
 SET_ASIDE = "set aside because it cannot be loaded"
 
 
-def has_quarantine(topic: Topic) -> bool:
+def has_quarantine(topic: TopicContext) -> bool:
     """Return whether a topic sets bad input aside instead of stopping."""
     return topic.config.text("quality.on.failure") == "quarantine"
 
 
-def hash_settings(topic: Topic, source: DirectorySettings) -> str:
+def hash_settings(topic: TopicContext, source: DirectorySettings) -> str:
     """Hash the settings of a source and its topic. A change to any of them may let a file load."""
-    stored = sorted(topic._context.settings.items()), has_quarantine(topic)
-    types = [topic.key.simpleString(), topic.value.simpleString()]
+    stored = sorted(topic.settings.items()), has_quarantine(topic)
+    types = [topic.types.key.simpleString(), topic.types.value.simpleString()]
     transform = {} if source.transform is None else source.transform.describe_settings()
     settings = (sorted(source.files.items()), source.mapping.arguments() | transform, types, stored)
     return hashlib.sha256(repr(settings).encode()).hexdigest()[:16]
@@ -77,7 +77,7 @@ def list_culprits(error: LakelogError) -> list[str]:
 
 
 def can_set_aside(
-    topic: Topic, source: DirectorySettings, delivery: Delivery, contents: Contents, error: LakelogError
+    topic: TopicContext, source: DirectorySettings, delivery: Delivery, contents: Contents, error: LakelogError
 ) -> bool:
     """Return whether the topic has a quarantine, and the delivery itself is broken.
 
@@ -93,7 +93,7 @@ def can_set_aside(
     )
 
 
-def _is_broken(topic: Topic, source: DirectorySettings, file: File, contents: Contents) -> bool:
+def _is_broken(topic: TopicContext, source: DirectorySettings, file: File, contents: Contents) -> bool:
     """Return whether a file cannot be unpacked or parsed, or has none of the columns that the source reads."""
     try:
         found = read_rows(file, FileOptions.of(**source.files), list_names("key", topic.types.key), 1)

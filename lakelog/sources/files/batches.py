@@ -27,7 +27,7 @@ from lakelog.storage.session import count_cores
 if TYPE_CHECKING:
     from pyspark.sql import SparkSession
 
-    from lakelog.api.topic import Topic
+    from lakelog.api.binding.context import TopicContext
 
 # The files and bytes that one append takes for every `BATCH_CORES` cores, and at least.
 BATCH_FILES = 1000
@@ -57,7 +57,7 @@ class BatchLimit:
 
 
 def group_loads(
-    topic: Topic, source: DirectorySettings, loads: Sequence[Load], contents: Contents
+    topic: TopicContext, source: DirectorySettings, loads: Sequence[Load], contents: Contents
 ) -> Iterator[list[Load]]:
     """Group consecutive files that are read in the same way, fingerprinting each as its batch is built.
 

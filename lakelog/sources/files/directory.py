@@ -25,7 +25,7 @@ from lakelog.sources.remainder import Remainder
 if TYPE_CHECKING:
     from pyspark.sql import SparkSession
 
-    from lakelog.api.topic import Topic
+    from lakelog.api.binding.context import TopicContext
     from lakelog.log.stored_rows import LedgerRow
     from lakelog.model.topic_log import TopicLog
     from lakelog.sources.replay import Replay
@@ -78,17 +78,17 @@ class DirectorySource(DirectorySettings):
 
         return DirectorySampler(self, topic, start_spark)
 
-    def open_replay(self, topic: Topic) -> Replay:
+    def open_replay(self, topic: TopicContext) -> Replay:
         """Return the files that are not loaded."""
         from lakelog.sources.files.replay import DirectoryReplay
 
         return DirectoryReplay(topic, self)
 
-    def check(self, topic: Topic) -> None:
+    def check(self, topic: TopicContext) -> None:
         """Check that the directory can be listed and that its files have a plan."""
         loading.find_new_files(topic, self, find_copies=False)
 
-    def find_backlog(self, topic: Topic) -> Backlog:
+    def find_backlog(self, topic: TopicContext) -> Backlog:
         """Find the new files."""
         plan = loading.find_new_files(topic, self, find_copies=False, find_stops=True).plan
         size_bytes = sum(file.size for file in plan.new)
@@ -106,7 +106,7 @@ class DirectorySource(DirectorySettings):
         """Limit the source to the files that it has now."""
         return replace(self, pinned=frozenset(file.name for file in self.list_files()))
 
-    def find_remainder(self, topic: Topic) -> Remainder:
+    def find_remainder(self, topic: TopicContext) -> Remainder:
         """List the files that the directory still has."""
         return find_remaining_files(topic, self)
 
@@ -130,7 +130,7 @@ class DirectorySource(DirectorySettings):
         states = [(file.name, file.size, file.modified, is_overdue(file.modified, now_ns)) for file in files]
         return hashlib.sha256(repr(states).encode()).hexdigest()
 
-    def append(self, topic: Topic, on_progress: ProgressCallback = ignore_progress) -> Taken:
+    def append(self, topic: TopicContext, on_progress: ProgressCallback = ignore_progress) -> Taken:
         """Append the new files."""
         if self.starting_after:
             from lakelog.sources.files.replay import skip_stated_files

@@ -8,8 +8,9 @@ import itertools
 import time
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, replace
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING
 
+from lakelog.api.operations.recovery.reverted_inputs import revert_inputs
 from lakelog.errors import InvalidRequest, LakelogError, LogIncomplete, Refused, extend_message
 from lakelog.ingest.columns import fold_name, list_names
 from lakelog.ingest.files.name_dates import read_dump_time
@@ -43,7 +44,7 @@ from lakelog.sources.protocol import ProgressCallback, build_batch, build_result
 from lakelog.storage.many_files import FEW_FILES, read_in_few_tasks
 
 if TYPE_CHECKING:
-    from lakelog.api.topic import Topic
+    from lakelog.api.binding.context import TopicContext
 
 # The number of skipped files that a result names. Every run stores its result.
 MAX_SKIPPED = 100
@@ -79,7 +80,7 @@ class Listing:
 
 
 def find_new_files(
-    topic: Topic,
+    topic: TopicContext,
     source: DirectorySettings,
     files: Sequence[File] | None = None,
     *,
@@ -132,7 +133,7 @@ def find_new_files(
     return Listing(plan, entries, contents, end.epoch)
 
 
-def _read_withdrawn(topic: Topic, source: DirectorySettings) -> dict[str, int]:
+def _read_withdrawn(topic: TopicContext, source: DirectorySettings) -> dict[str, int]:
     """Return when each file that a restore removed was first loaded."""
     entries = [entry for name in source.identities for entry in withdrawn.read_withdrawn_entries(topic.log, name)]
     times = [(entry.name, entry.taken_ms) for entry in entries if not entry.is_skipped]
@@ -147,7 +148,7 @@ def _is_file_of(entry: LedgerEntry, file: File | None, contents: Contents) -> bo
 
 
 def append_new_files(
-    topic: Topic, source: DirectorySettings, *, on_progress: ProgressCallback = ignore_progress
+    topic: TopicContext, source: DirectorySettings, *, on_progress: ProgressCallback = ignore_progress
 ) -> Taken:
     """Append the files of a directory that are not yet in the log.
 
@@ -198,7 +199,7 @@ def report_plan(topic: str, source: DirectorySettings, plan: Plan, done: Sequenc
 class _Loader:
     """Appends the batches of a plan. A method that returns False has found that the plan is out of date."""
 
-    def __init__(self, topic: Topic, source: DirectorySettings, on_progress: ProgressCallback) -> None:
+    def __init__(self, topic: TopicContext, source: DirectorySettings, on_progress: ProgressCallback) -> None:
         self.topic = topic
         self.source = source
         self.on_progress = on_progress
@@ -351,7 +352,7 @@ class _Loader:
         for part in order.find_parts(self.source.identities, {start.key}):
             with contextlib.suppress(LogIncomplete, InvalidRequest):
                 load = part.load if len(part.load.files) == 1 else part.path or file.name
-                if not self.topic.revert(load, publish=False).repeated:
+                if not revert_inputs(self.topic, [load], dry_run=False, reload=False).repeated:
                     warn(f"{problem}, so that load was reverted.")
                     return True
         hazard = Hazard(
@@ -400,7 +401,9 @@ class _Loader:
         return {}
 
 
-def append_batch(topic: Topic, source: DirectorySettings, batch: Sequence[Load], listing: Listing) -> Appended | None:
+def append_batch(
+    topic: TopicContext, source: DirectorySettings, batch: Sequence[Load], listing: Listing
+) -> Appended | None:
     """Append the files of a batch with their ledger entries. Return None if the directory has to be listed again."""
     files = [file for load in batch for file in load.delivery.files]
 
@@ -416,7 +419,10 @@ def append_batch(topic: Topic, source: DirectorySettings, batch: Sequence[Load],
             )
 
     paths = [file.path for file in files]
-    options: dict[str, Any] = {"sync": True} if source.sync else {"file_order": "given", "decode": source.decode}
+    if source.sync:
+        options = FileOptions.of(**source.files)
+    else:
+        options = FileOptions.of(**source.files, file_order="given", decode=source.decode)
     token = SourceToken.of(source.identity, listing.build_entries(batch), require_unchanged)
     parts = tuple(_describe_part(source, load, is_dated=records_times(topic.config)) for load in batch)
     token = replace(token, parts=parts, repeats_file=batch[0].completes is not None, day=batch[0].day)
@@ -434,9 +440,9 @@ def append_batch(topic: Topic, source: DirectorySettings, batch: Sequence[Load],
             source.deliver(topic.name, located, describe, is_dump=bool(source.sync), may_split=len(batch) > 1),
             token,
             listing.epoch,
-            **source.files,
-            **options,
-            **source.mapping.arguments(),
+            files=options,
+            mapping=source.mapping,
+            sync=bool(source.sync),
         )
 
 

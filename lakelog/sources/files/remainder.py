@@ -18,10 +18,10 @@ from lakelog.sources.files.settings import DirectorySettings
 from lakelog.sources.remainder import Remainder
 
 if TYPE_CHECKING:
-    from lakelog.api.topic import Topic
+    from lakelog.api.binding.context import TopicContext
 
 
-def find_remaining_files(topic: Topic, source: DirectorySettings) -> Remainder:
+def find_remaining_files(topic: TopicContext, source: DirectorySettings) -> Remainder:
     """List the loadable files of a directory, and the reverted files that must stay out of it.
 
     Those include the files that are absent now, because the user may put an archive back before the next run. They
@@ -36,7 +36,7 @@ def find_remaining_files(topic: Topic, source: DirectorySettings) -> Remainder:
         for name, entry in known.items()
         if entry.reverted and not entry.reload and (name not in present or _has_content(present[name], entry))
     }
-    for entries in list_reverted_files(topic.log, scan_log_end(topic.log), topic._context.properties).values():
+    for entries in list_reverted_files(topic.log, scan_log_end(topic.log), topic.properties).values():
         for entry in entries:
             if entry.name not in known and entry.name in present and _has_content(present[entry.name], entry):
                 reverted[entry.name] = entry

@@ -26,7 +26,7 @@ from lakelog.storage import frames
 if TYPE_CHECKING:
     from pyspark.sql import DataFrame
 
-    from lakelog.api.topic import Topic
+    from lakelog.api.binding.context import TopicContext
 
 
 class DirectoryReplay(Replay):
@@ -35,7 +35,7 @@ class DirectoryReplay(Replay):
     OPTION = "starting_after"
     MEANING = "the last file that the job has applied"
 
-    def __init__(self, topic: Topic, source: DirectorySettings) -> None:
+    def __init__(self, topic: TopicContext, source: DirectorySettings) -> None:
         self._topic = topic
         self._source = source
         self._listing = find_new_files(topic, source, find_copies=False)
@@ -98,7 +98,7 @@ class DirectoryReplay(Replay):
         return ["", *self._names][position[ONLY_PARTITION]]
 
 
-def skip_stated_files(topic: Topic, source: DirectorySettings) -> None:
+def skip_stated_files(topic: TopicContext, source: DirectorySettings) -> None:
     """Apply ``starting_after``, unless the topic has already loaded files of the source."""
     replay = DirectoryReplay(topic, source)
     if replay.stated is not None:

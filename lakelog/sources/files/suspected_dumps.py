@@ -10,7 +10,7 @@ import contextlib
 import itertools
 from collections.abc import Mapping, Sequence
 from dataclasses import replace
-from typing import TYPE_CHECKING, Any, NamedTuple
+from typing import Any, NamedTuple
 
 from lakelog.api.binding.context import TopicContext
 from lakelog.api.binding.lake_table import LakeTable
@@ -33,9 +33,6 @@ from lakelog.sources.files.settings import DirectorySettings
 from lakelog.storage import tables
 from lakelog.storage.local_tables import can_skip_spark
 
-if TYPE_CHECKING:
-    from lakelog.api.topic import Topic
-
 # Of a backlog, the last files are examined, and the largest. An earlier dump only has the same answer sooner.
 EXAMINED_FILES = 3
 # A file that repeats fewer keys than this is too small to tell, unless it has overwritten the last one.
@@ -57,7 +54,7 @@ class Past(NamedTuple):
     contents: Contents
 
 
-def mark_suspects(topic: Topic, source: DirectorySettings, loads: Sequence[Load], past: Past) -> list[Load]:
+def mark_suspects(topic: TopicContext, source: DirectorySettings, loads: Sequence[Load], past: Past) -> list[Load]:
     """Return the loads, with `Load.may_be_dump` set for those that have to be compared with the topic."""
     marked = list(loads)
     if not (loads and source.may_have_dumps and is_reported(topic.config, UNSYNCED_DUMP)):
@@ -92,7 +89,7 @@ def may_lack_keys(earlier: KeySample, later: KeySample, *, is_all: bool, min_sha
 class _Sampler:
     """Compares a file with the one before it, or with the topic if that one is gone."""
 
-    def __init__(self, topic: Topic, source: DirectorySettings, past: Past) -> None:
+    def __init__(self, topic: TopicContext, source: DirectorySettings, past: Past) -> None:
         self._topic = topic
         self._source = source
         self._contents = past.contents
@@ -158,7 +155,7 @@ class _Sampler:
         return KeySample(keys, found.share or min(found.text_bytes / self._measure(file), 0.99))
 
 
-def _sample_topic(topic: Topic) -> KeySample:
+def _sample_topic(topic: TopicContext) -> KeySample:
     """Read some live keys, without Spark where that is possible."""
     log = topic.log
     if can_skip_spark(log.spark, log.table):

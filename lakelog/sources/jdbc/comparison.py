@@ -9,9 +9,9 @@ from __future__ import annotations
 from dataclasses import replace
 from typing import TYPE_CHECKING, Any
 
+from lakelog.api.binding.context import TopicContext
 from lakelog.api.operations.appending import append, sync
 from lakelog.api.operations.appending.parsing import parse_input
-from lakelog.api.topic import Topic
 from lakelog.checks.known_keys import CurrentRows
 from lakelog.errors import NOTHING_WRITTEN, InvalidRequest, Refused
 from lakelog.ingest.columns import fold_name, list_names
@@ -59,7 +59,7 @@ class Comparison:
         scope: The keys to compare.
     """
 
-    def __init__(self, topic: Topic, source: JdbcSettings, *, is_direct: bool, scope: Scope = ALL_KEYS) -> None:
+    def __init__(self, topic: TopicContext, source: JdbcSettings, *, is_direct: bool, scope: Scope = ALL_KEYS) -> None:
         self.topic = topic
         self._source = source
         self._scope = scope
@@ -78,11 +78,11 @@ class Comparison:
         self._nulls = [*list_dropped_columns(topic, reader), *unread]
         self._skipped = [] if is_direct else [name for name in self._nulls if name != UNUSED_FIELD]
         # The topic is pinned first, so that it cannot have a change that the read of the table lacks.
-        end = topic._context.prepare_operation(dry_run=True)
+        end = topic.prepare_operation(dry_run=True)
         self._log = topic.log
         self._rows = 0
         with self._source.connection.translate_errors(), tables.translate_errors(topic.name):
-            current = append.read_current_rows(topic._context, topic.log, end).filter(scope.topic)
+            current = append.read_current_rows(topic, topic.log, end).filter(scope.topic)
             self._suspects = frames.checkpoint_lazily(self._find_suspects(self._read_table(), current))
             self._first_count = self.count = self._suspects.count()
 
@@ -109,7 +109,7 @@ class Comparison:
         rows = add_nulls(topic, self._reader.read(extent, targets, self._unread), self._nulls)
         policy = "add" if topic.config.text("unknown.columns") == "add" else "ignore"
         with translate_mapping_errors(mapping):
-            opened = append.open_source(topic._context, rows, FileOptions(), mapping)
+            opened = append.open_source(topic, rows, FileOptions(), mapping)
             self._log, request = parse_input(replace(topic.log, types=self._log.types), opened, mapping, policy)
         self._rows = extent.rows
         return request.rows.filter("NOT tombstone").selectExpr("key", "value", "problem", "true AS in_source")
@@ -145,7 +145,7 @@ class Comparison:
         )
 
     def _open_current(self) -> CurrentRows:
-        context = self.topic._context
+        context = self.topic
         end = context.prepare_operation(dry_run=True)
         return CurrentRows(context.log, context.log, end)
 
@@ -166,7 +166,7 @@ class Comparison:
 
     def _drop_erased(self) -> int:
         """Drop the missing keys that have been erased from the topic, and return their number."""
-        context = self.topic._context
+        context = self.topic
         before = self.count
         is_erased = erased_keys.select_is_erased(self._log, context.read_end(), context.properties)
         if is_erased is not None:
@@ -255,7 +255,7 @@ class Comparison:
             dump = replace(dump, rows=dump.rows.join(hint_shuffle(unchanged), "key", "left_semi"))
             return sync.restrict_to_listed_keys(dump, current)
 
-        appended, difference = sync.sync_rows(topic._context, records, RowMapping(), narrow=narrow)
+        appended, difference = sync.sync_rows(topic, records, RowMapping(), narrow=narrow)
         assert appended is not None and difference is not None
         left = difference.counts["late"] + appended.quarantined + self.count - suspects.count()
         warnings = [*result.warnings, *appended.warnings]

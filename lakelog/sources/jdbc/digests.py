@@ -9,8 +9,8 @@ from __future__ import annotations
 from collections.abc import Sequence
 from typing import TYPE_CHECKING, NamedTuple
 
+from lakelog.api.binding.context import TopicContext
 from lakelog.api.operations.appending import append
-from lakelog.api.topic import Topic
 from lakelog.errors import InvalidRequest
 from lakelog.ingest.columns import fold_name
 from lakelog.ingest.inputs.tabular import flatten_type
@@ -59,7 +59,7 @@ class Pair(NamedTuple):
     stored: DataType
 
 
-def pair_columns(topic: Topic, reader: JdbcTableReader, side: str) -> list[Pair]:
+def pair_columns(topic: TopicContext, reader: JdbcTableReader, side: str) -> list[Pair]:
     """List the columns of the topic's ``key`` or ``value`` that the table has."""
     data_type = getattr(topic.types, side)
     columns = {fold_name(column.name): column for column in reader.columns}
@@ -171,7 +171,7 @@ def _hash_rows(reader: JdbcTableReader, pairs: Sequence[Pair], rows: DataFrame, 
     return f"hashint8({total})", values.mapInArrow(postgresql_hash.hash_rows, "bucket BIGINT, hash BIGINT")
 
 
-def find_differing(topic: Topic, reader: JdbcTableReader, scope: Scope, max_share: float = 0.5) -> Scope:
+def find_differing(topic: TopicContext, reader: JdbcTableReader, scope: Scope, max_share: float = 0.5) -> Scope:
     """Return the part of a scope outside which the table and the topic are equal. That may be `NO_KEYS`.
 
     The whole scope is returned if it would have more than ``max_share`` of the topic's rows, or if digests cannot tell.
@@ -194,8 +194,8 @@ def find_differing(topic: Topic, reader: JdbcTableReader, scope: Scope, max_shar
         places = _build_hashes(reader, key)
     source_bucket, topic_bucket = (f"({place}) % {BUCKETS}" for place in places)
     with tables.translate_errors(topic.name):
-        end = topic._context.prepare_operation(dry_run=True)
-        current = append.read_current_rows(topic._context, topic.log, end).filter(f"NOT tombstone AND {scope.topic}")
+        end = topic.prepare_operation(dry_run=True)
+        current = append.read_current_rows(topic, topic.log, end).filter(f"NOT tombstone AND {scope.topic}")
         source_hash, hashes = _hash_rows(reader, [*key, *pair_columns(topic, reader, "value")], current, topic_bucket)
     query = (
         f"SELECT {source_bucket} AS c0, count(*) AS c1, sum({source_hash}) AS c2 FROM {reader.table_sql}"

@@ -11,7 +11,8 @@ from collections.abc import Collection, Mapping
 from dataclasses import dataclass, field
 from typing import TYPE_CHECKING
 
-from lakelog.api.topic import Topic
+from lakelog.api.binding.context import TopicContext
+from lakelog.api.operations.topics.configuration import configure_topic
 from lakelog.errors import InvalidConfig
 from lakelog.ingest.columns import fold_name, list_names
 from lakelog.ingest.inputs.tabular import flatten_type, flatten_types
@@ -46,7 +47,7 @@ class ColumnChanges:
     renamed: dict[str, str] = field(default_factory=dict)
     retyped: dict[str, DataType] = field(default_factory=dict)
 
-    def describe_rebuild(self, topic: Topic) -> str:
+    def describe_rebuild(self, topic: TopicContext) -> str:
         """Describe the changes that cannot be made in place, or return nothing."""
         types = flatten_types(topic.types)
         renames = [f"{old} is now named {new}" for old, new in self.renamed.items()]
@@ -57,13 +58,13 @@ class ColumnChanges:
         return ", ".join([*renames, *retypes])
 
 
-def is_following(topic: Topic, reader: JdbcTableReader) -> bool:
+def is_following(topic: TopicContext, reader: JdbcTableReader) -> bool:
     """Return whether a topic takes the table's columns as they are."""
     is_flat = not reader.source.mapping.select and topic.types.value.typeName() == "struct"
     return is_flat and topic.config.text("unknown.columns") == "add"
 
 
-def can_rebuild(topic: Topic, reader: JdbcTableReader) -> bool:
+def can_rebuild(topic: TopicContext, reader: JdbcTableReader) -> bool:
     """Return whether lakelog manages a topic's types."""
     return reader.source.replica is not None and is_following(topic, reader) and topic.types.key.typeName() == "struct"
 
@@ -84,7 +85,7 @@ def require_exclusions(reader: JdbcTableReader, last: ReadState | None) -> None:
 
 
 def follow_columns(
-    topic: Topic, reader: JdbcTableReader, last: ReadState | None, misfits: Collection[str] = ()
+    topic: TopicContext, reader: JdbcTableReader, last: ReadState | None, misfits: Collection[str] = ()
 ) -> dict[str, int]:
     """Give a topic the table's columns, if it follows them, and return the warnings.
 
@@ -103,12 +104,12 @@ def follow_columns(
     if changes.widened:
         value = build_struct(flatten_type("value", topic.types.value) | changes.widened)
         warnings |= dict.fromkeys(advise_on_views(topic.types.value, value), 0)
-        topic.configure(value=format_ddl(value))
+        configure_topic(topic, value=format_ddl(value))
     _follow_comments(topic, reader)
     return warnings
 
 
-def _follow_comments(topic: Topic, reader: JdbcTableReader) -> None:
+def _follow_comments(topic: TopicContext, reader: JdbcTableReader) -> None:
     """Store the columns' comments. In a topic that the user declared, those that it has stay."""
     names = {fold_name(name): name for name in flatten_types(topic.types)}
     stored = topic.log.comments
@@ -120,11 +121,11 @@ def _follow_comments(topic: Topic, reader: JdbcTableReader) -> None:
     }
     if comments:
         configure.add_comments(topic.log, comments)
-        topic._context.refresh()
+        topic.refresh()
 
 
 def plan_changes(
-    topic: Topic, reader: JdbcTableReader, last: ReadState | None, misfits: Collection[str] = ()
+    topic: TopicContext, reader: JdbcTableReader, last: ReadState | None, misfits: Collection[str] = ()
 ) -> ColumnChanges:
     """Compare the table's columns with the topic's and with those of the last load.
 
@@ -224,7 +225,7 @@ def _find_renames(
     return renames
 
 
-def list_dropped_columns(topic: Topic, reader: JdbcTableReader) -> list[str]:
+def list_dropped_columns(topic: TopicContext, reader: JdbcTableReader) -> list[str]:
     """List the topic's value columns that the table lacks."""
     if reader.source.mapping.select or topic.types.value.typeName() != "struct":
         return []
@@ -232,7 +233,7 @@ def list_dropped_columns(topic: Topic, reader: JdbcTableReader) -> list[str]:
     return [name for name in list_names("value", topic.types.value) if fold_name(name) not in present]
 
 
-def add_nulls(topic: Topic, rows: DataFrame, names: list[str]) -> DataFrame:
+def add_nulls(topic: TopicContext, rows: DataFrame, names: list[str]) -> DataFrame:
     """Add value columns of the topic as NULL."""
     types = flatten_types(topic.types)
     return rows.select("*", *(F.lit(None).cast(types[name]).alias(name) for name in names))

@@ -9,8 +9,9 @@ from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, replace
 from typing import TYPE_CHECKING, Any
 
+from lakelog.api.binding.context import TopicContext
 from lakelog.api.operations.appending import sync
-from lakelog.api.topic import Topic
+from lakelog.api.operations.appending.append import append_input
 from lakelog.checks.sync import Difference
 from lakelog.errors import NOTHING_WRITTEN, Conflict, FencedEpoch, Invalid, InvalidRequest, extend_message
 from lakelog.ingest.columns import fold_name, list_names
@@ -80,7 +81,11 @@ class ReadPlan:
 
 @survives_lost_executors
 def load_table(
-    topic: Topic, source: JdbcSettings, *, log: Mapping[str, Any] | None = None, reader: JdbcTableReader | None = None
+    topic: TopicContext,
+    source: JdbcSettings,
+    *,
+    log: Mapping[str, Any] | None = None,
+    reader: JdbcTableReader | None = None,
 ) -> Taken:
     """Follow the table's columns, read all rows or the cursor's window, and append the differences in one commit.
 
@@ -118,7 +123,7 @@ def load_table(
 
 
 def plan_read(
-    topic: Topic, reader: JdbcTableReader, last: ReadState | None, log: Mapping[str, Any] | None = None
+    topic: TopicContext, reader: JdbcTableReader, last: ReadState | None, log: Mapping[str, Any] | None = None
 ) -> ReadPlan | None:
     """Choose between the cursor's window and the whole table, and count those rows. Return None if there is no work."""
     source = reader.source
@@ -180,7 +185,7 @@ def plan_read(
         scope,
         state,
         epoch=end.epoch,
-        is_first=is_first and select_is_erased(topic.log, end, topic._context.properties) is None,
+        is_first=is_first and select_is_erased(topic.log, end, topic.properties) is None,
         must_commit=is_outdated or has_moved or log is not None,
         is_reported=is_due and last is not None,
         cursor_start=start if is_due else None,
@@ -188,7 +193,7 @@ def plan_read(
     )
 
 
-def apply_read(topic: Topic, reader: JdbcTableReader, plan: ReadPlan) -> Taken:
+def apply_read(topic: TopicContext, reader: JdbcTableReader, plan: ReadPlan) -> Taken:
     """Read the planned rows, and commit those that differ together with the plan's ledger entry."""
     if not plan.extent.predicates:
         return _append_differences(topic, reader, plan)
@@ -201,7 +206,7 @@ def apply_read(topic: Topic, reader: JdbcTableReader, plan: ReadPlan) -> Taken:
     return read_in_snapshot(topic.spark, reader.source.connection, read_through)
 
 
-def _append_differences(topic: Topic, reader: JdbcTableReader, plan: ReadPlan) -> Taken:
+def _append_differences(topic: TopicContext, reader: JdbcTableReader, plan: ReadPlan) -> Taken:
     source = reader.source
     token = plan.state.build_token(source.identity)
     rows = reader.read(plan.extent, _list_targets(topic, reader))
@@ -209,10 +214,10 @@ def _append_differences(topic: Topic, reader: JdbcTableReader, plan: ReadPlan) -
     if plan.is_first and reader.has_unique_key_in(list_names("key", topic.types.key)) and not source.mapping.select:
         is_few = plan.extent.rows <= INTERPRETED_MAX_ROWS and plan.extent.fetch_rows == MAX_FETCH_ROWS
         appended = append_few_rows(topic, rows, token, plan.epoch) if is_few and not source.mapping else None
-        appended = appended or topic.append(rows, token=token, epoch=plan.epoch, **source.mapping.arguments())
+        appended = appended or append_input(topic, rows, token=token, epoch=plan.epoch, mapping=source.mapping)
         return _build_result(topic, source, plan, appended, {})
     synced, difference = sync.sync_rows(
-        topic._context,
+        topic,
         rows,
         source.mapping,
         token=token,
@@ -245,7 +250,7 @@ def _choose_narrowing(plan: ReadPlan) -> sync.Narrow | None:
 
 
 def _build_result(
-    topic: Topic, source: JdbcSettings, plan: ReadPlan, appended: Appended, compared: dict[str, int]
+    topic: TopicContext, source: JdbcSettings, plan: ReadPlan, appended: Appended, compared: dict[str, int]
 ) -> Taken:
     warnings = {**appended.warnings, **plan.warnings}
     if compared.get("missed"):
@@ -256,11 +261,11 @@ def _build_result(
     return build_result(topic.name, source, batches, kind="read", compared=compared, verified_at=verified_at)
 
 
-def _list_targets(topic: Topic, reader: JdbcTableReader) -> dict[str, DataType]:
+def _list_targets(topic: TopicContext, reader: JdbcTableReader) -> dict[str, DataType]:
     return {} if reader.source.mapping.select else flatten_types(topic.types)
 
 
-def _list_watched_columns(topic: Topic, reader: JdbcTableReader, reported: Sequence[str]) -> list[JdbcColumn]:
+def _list_watched_columns(topic: TopicContext, reader: JdbcTableReader, reported: Sequence[str]) -> list[JdbcColumn]:
     """List the columns that may get a stand-in for a value, or that become text if a value does not fit."""
     targets = _list_targets(topic, reader)
     watched = [column for column in reader.list_substituting_columns(targets) if column.source not in reported]
@@ -291,7 +296,7 @@ def _describe_shrinking(log: TopicLog, difference: Difference) -> str | None:
     )
 
 
-def _require_key_columns(topic: Topic, reader: JdbcTableReader, key: Sequence[str]) -> None:
+def _require_key_columns(topic: TopicContext, reader: JdbcTableReader, key: Sequence[str]) -> None:
     if reader.source.mapping.select or topic.types.key.typeName() != "struct":
         return
     present = {fold_name(column.name) for column in reader.columns}
@@ -306,7 +311,9 @@ def _require_key_columns(topic: Topic, reader: JdbcTableReader, key: Sequence[st
         )
 
 
-def _advise(topic: Topic, reader: JdbcTableReader, plan: ReadPlan, last: ReadState | None, error: Invalid) -> str:
+def _advise(
+    topic: TopicContext, reader: JdbcTableReader, plan: ReadPlan, last: ReadState | None, error: Invalid
+) -> str:
     """Return what the table adds to the error of an append: the row that is too large, or a change of type."""
     if error.name == "MESSAGE_TOO_LARGE":
         rows = reader.read(plan.extent, _list_targets(topic, reader)).drop(CORRUPT)
@@ -323,7 +330,7 @@ def _advise(topic: Topic, reader: JdbcTableReader, plan: ReadPlan, last: ReadSta
     return ""
 
 
-def _check_dropped_columns(topic: Topic, reader: JdbcTableReader) -> dict[str, int]:
+def _check_dropped_columns(topic: TopicContext, reader: JdbcTableReader) -> dict[str, int]:
     dropped = following.list_dropped_columns(topic, reader)
     excluded = [name for name in dropped if fold_name(name) in map(fold_name, reader.source.exclude_columns)]
     gone = [name for name in dropped if name not in (*excluded, UNUSED_FIELD)]
@@ -349,7 +356,7 @@ def _check_dropped_columns(topic: Topic, reader: JdbcTableReader) -> dict[str, i
     return notices
 
 
-def _count_missed(topic: Topic, reader: JdbcTableReader, difference: Difference, start: int) -> dict[str, int]:
+def _count_missed(topic: TopicContext, reader: JdbcTableReader, difference: Difference, start: int) -> dict[str, int]:
     """Count the new and changed rows before the cursor's window, if the topic has the cursor's column."""
     assert reader.cursor is not None
     for side in ("key", "value"):

@@ -13,9 +13,10 @@ import re
 from collections.abc import Callable, Collection, Mapping
 from typing import TYPE_CHECKING, Any
 
-from lakelog.api.base_lake import BaseLake
+from lakelog.api.binding.context import TopicContext
+from lakelog.api.binding.lake_context import LakeContext
+from lakelog.api.operations.recovery.lake_snapshots import list_lake_snapshots
 from lakelog.api.operations.topics import copying, lifecycle
-from lakelog.api.topic import Topic
 from lakelog.errors import NOTHING_WRITTEN, Conflict, Invalid, InvalidRequest, LakelogError, NotFound, extend_message
 from lakelog.ingest.inputs.tabular import flatten_type, flatten_types
 from lakelog.ingest.values.texts import is_number
@@ -46,7 +47,7 @@ NOTICE = (
 
 
 def rebuild_topic(
-    topic: Topic, renamed: Mapping[str, str], retyped: Mapping[str, DataType], reason: str, section: str
+    topic: TopicContext, renamed: Mapping[str, str], retyped: Mapping[str, DataType], reason: str, section: str
 ) -> None:
     """Rename and convert columns, and reload ``topic``. An earlier value that the new type cannot hold becomes NULL.
 
@@ -61,12 +62,14 @@ def rebuild_topic(
 
     Cost: two copies of the log, and a merge of each.
     """
-    lake = BaseLake(topic.spark, topic._context.root, clock=topic.clock)
+    lake = LakeContext.open(topic.spark, topic.root, clock=topic.clock)
     select = []
     for name, old in flatten_types(topic.types).items():
         converted = _build_conversion_sql(quote_identifier(name), old, retyped.get(name, old))
         select.append(f"{converted} AS {quote_identifier(renamed.get(name, name))}")
-    if named := [snapshot.name for snapshot in lake.snapshots() if snapshot.topic == topic.name and snapshot.name]:
+    if named := [
+        snapshot.name for snapshot in list_lake_snapshots(lake) if snapshot.topic == topic.name and snapshot.name
+    ]:
         raise InvalidRequest(
             f"{topic.name}: {reason}. A rebuild of the topic would lose its snapshot {named[0]}.",
             effect=NOTHING_WRITTEN,
@@ -76,7 +79,7 @@ def rebuild_topic(
     types = {side: _format_side(side, topic, renamed, retyped) for side in ("key", "value")}
     temporary = _build_prefix(topic.name) + topic.uuid.replace("-", "")[:12]
     with contextlib.suppress(NotFound):
-        lake.delete_topic(temporary)
+        lifecycle.delete_topic(lake, temporary, dry_run=False)
     try:
         copy = _copy(lake, topic.name, temporary, select=select, config=SUSPENDED, **types)
     except Invalid as error:
@@ -89,16 +92,18 @@ def rebuild_topic(
     # Another run may be at work on it too, and finish first.
     with contextlib.suppress(NotFound):
         _finish(lake, temporary)
-    topic._context.cached_end = None
-    topic._context.refresh()
+    topic.cached_end = None
+    topic.refresh()
 
 
-def list_interrupted(lake: BaseLake) -> list[str]:
+def list_interrupted(lake: LakeContext) -> list[str]:
     """List the topics that have the name of a temporary one. Starts no Spark job."""
-    return [name for name in (lake.topics() if lake.is_lake() else []) if TEMPORARY_NAME.fullmatch(name)]
+    return [name for name in (lake.list_topics() if lake.is_lake() else []) if TEMPORARY_NAME.fullmatch(name)]
 
 
-def finish_interrupted(lake: BaseLake, list_running: Callable[[Collection[str]], list[str]]) -> dict[str, LakelogError]:
+def finish_interrupted(
+    lake: LakeContext, list_running: Callable[[Collection[str]], list[str]]
+) -> dict[str, LakelogError]:
     """Finish the rebuilds that have made their first copy. The next load repeats one that has not.
 
     ``list_running`` tells which topics have a run in another process. Their rebuilds are left to that run.
@@ -135,10 +140,10 @@ def _build_prefix(name: str) -> str:
     return f"{name[:170]}_rebuild_"
 
 
-def _build_plan(topic: Topic, renamed: Mapping[str, str]) -> dict[str, Any]:
+def _build_plan(topic: TopicContext, renamed: Mapping[str, str]) -> dict[str, Any]:
     # The topic may have been paused during the copy.
     topic.refresh()
-    stored = topic._context.properties
+    stored = topic.properties
     suspended = {PREFIX + setting: stored.get(PREFIX + setting) for setting in SUSPENDED}
     return {
         "topic": topic.name,
@@ -148,33 +153,33 @@ def _build_plan(topic: Topic, renamed: Mapping[str, str]) -> dict[str, Any]:
     }
 
 
-def _finish(lake: BaseLake, temporary: str) -> None:
+def _finish(lake: LakeContext, temporary: str) -> None:
     """Replace a topic by its temporary copy. Each step can be repeated."""
     try:
-        stored = lake.topic(temporary)._context.properties
+        stored = lake.open_registered(temporary).properties
     except NotFound:
         # Its deletion, which is the last step, was interrupted.
-        lake.delete_topic(temporary)
+        lifecycle.delete_topic(lake, temporary, dry_run=False)
         return
     if PLAN not in stored:
         return
     plan = PLAN.read(stored)
     name = plan["topic"]
-    if plan["uuid"] in (lake._context.get_registered_uuid(name), read_topic_uuid(lake.spark, lake.root, name)):
-        lifecycle.delete_topic(lake._context, name, dry_run=False, keeps_views=True)
+    if plan["uuid"] in (lake.get_registered_uuid(name), read_topic_uuid(lake.spark, lake.root, name)):
+        lifecycle.delete_topic(lake, name, dry_run=False, keeps_views=True)
     # The copy gets its published table afterwards, so that no rule of that table can stop it.
     rebuilt = _copy(lake, temporary, name, reserved=target.resolve(lake.spark, lake.root, name, plan["published"]))
     table_properties.change(lake.spark, rebuilt.bronze, plan["properties"])
-    lake.delete_topic(temporary)
+    lifecycle.delete_topic(lake, temporary, dry_run=False)
 
 
-def _copy(lake: BaseLake, old: str, new: str, **options: Any) -> Topic:
+def _copy(lake: LakeContext, old: str, new: str, **options: Any) -> TopicContext:
     # They are about what stays with the old name, such as the quality suites.
     with omit_warnings(about=[old]):
-        return copying.copy_topic(lake._context, old, new, is_replica=True, **options)
+        return copying.copy_topic(lake, old, new, is_replica=True, **options)
 
 
-def _format_side(side: str, topic: Topic, renamed: Mapping[str, str], retyped: Mapping[str, DataType]) -> str:
+def _format_side(side: str, topic: TopicContext, renamed: Mapping[str, str], retyped: Mapping[str, DataType]) -> str:
     fields = flatten_type(side, getattr(topic.types, side))
     return format_ddl(build_struct({renamed.get(name, name): retyped.get(name, old) for name, old in fields.items()}))
 

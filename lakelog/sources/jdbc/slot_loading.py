@@ -8,12 +8,13 @@ from collections.abc import Collection, Sequence
 from dataclasses import replace
 from typing import TYPE_CHECKING, NamedTuple
 
-from lakelog.api.topic import Topic
+from lakelog.api.binding.context import TopicContext
 from lakelog.ingest.columns import build_names_sql, fold_name, list_names
 from lakelog.ingest.inputs.tabular import ABSENT, CORRUPT, EXTRA, INTERNAL, flatten_types
 from lakelog.ingest.messages import pgoutput
 from lakelog.ingest.request import CHANGED_AT
 from lakelog.model.derived import records_times
+from lakelog.model.mapping import RowMapping
 from lakelog.model.names import quote_identifier
 from lakelog.model.results import Appended
 from lakelog.model.spark_functions import F
@@ -128,7 +129,7 @@ def build_stamp(reader: JdbcTableReader, generation: str) -> str:
 
 
 def append_changes(
-    topic: Topic,
+    topic: TopicContext,
     reader: JdbcTableReader,
     changes: DataFrame,
     last: ReadState,
@@ -177,13 +178,13 @@ def append_changes(
     result = append_few_rows(topic, rows, token, epoch) if is_few and not (partial or is_dated) else None
     if result is not None and result.repeated:
         return None, label
-    result = result or try_append(topic, rows, token, epoch, partial=partial)
+    result = result or try_append(topic, rows, token, epoch, mapping=RowMapping(partial=partial))
     warnings = {reader.describe_substitution(column): count for column, count in infinite.items()}
     return None if result is None else replace(result, warnings={**result.warnings, **warnings}), label
 
 
 def _count_infinite_values(
-    topic: Topic, reader: JdbcTableReader, changes: DataFrame, last: ReadState
+    topic: TopicContext, reader: JdbcTableReader, changes: DataFrame, last: ReadState
 ) -> dict[JdbcColumn, int]:
     """Count the changes that get a stand-in for infinity, in each column for which that has not been reported."""
     columns = reader.list_substituting_columns(flatten_types(topic.types))

@@ -14,7 +14,7 @@ from lakelog.sources.jdbc.settings import READ_SETTINGS, JdbcSettings
 from lakelog.sources.protocol import ProgressCallback, ignore_progress
 
 if TYPE_CHECKING:
-    from lakelog.api.topic import Topic
+    from lakelog.api.binding.context import TopicContext
 
 
 @dataclass(frozen=True)
@@ -29,7 +29,7 @@ class JdbcSource(JdbcSettings):
             raise InvalidConfig(f'{where} needs a table, such as table = "public.orders".', setting=where)
         return cls(connection, settings["table"], settings.get("name"), **parse_read_settings(settings, where))
 
-    def check(self, topic: Topic) -> None:
+    def check(self, topic: TopicContext) -> None:
         """Check that the table exists and that its columns can be read."""
         from lakelog.sources.jdbc.following import require_exclusions
         from lakelog.sources.jdbc.reading import JdbcTableReader
@@ -37,7 +37,7 @@ class JdbcSource(JdbcSettings):
 
         require_exclusions(JdbcTableReader(topic.spark, self), read_last_state(topic.log, self.identity))
 
-    def append(self, topic: Topic, on_progress: ProgressCallback = ignore_progress) -> Taken:
+    def append(self, topic: TopicContext, on_progress: ProgressCallback = ignore_progress) -> Taken:
         """Append the rows that differ."""
         from lakelog.sources.jdbc.loading import load_table
 

@@ -25,8 +25,8 @@ if TYPE_CHECKING:
     from pyspark.sql import DataFrame, SparkSession
     from pyspark.sql.types import DataType
 
-    from lakelog.api.base_lake import BaseLake
-    from lakelog.api.topic import Topic
+    from lakelog.api.binding.context import TopicContext
+    from lakelog.api.binding.lake_context import LakeContext
 
 # A cursor is meant to spare the database the scans, so such a table must be smaller.
 MAX_ROWS_WITH_CURSOR = 10_000
@@ -45,7 +45,7 @@ class Summary(NamedTuple):
 class Survey:
     """The summaries of a database's tables during one command. Threads may share it."""
 
-    def __init__(self, lake: BaseLake) -> None:
+    def __init__(self, lake: LakeContext) -> None:
         self.lake = lake
         self.summaries: dict[str, Summary] = {}
         self._pending: dict[str, JdbcSettings] = {}
@@ -149,7 +149,7 @@ class SurveyedSource(JdbcSource):
         due = None if self.cursor is None else self.find_next_turn(self.survey.lake.clock())
         return hashlib.sha256(repr((summary.digest, self.described, due)).encode()).hexdigest()
 
-    def append(self, topic: Topic, on_progress: ProgressCallback = ignore_progress) -> Taken:
+    def append(self, topic: TopicContext, on_progress: ProgressCallback = ignore_progress) -> Taken:
         """Append the rows that differ."""
         assert self.survey is not None
         summary = self.survey.summaries.get(self.identity)

@@ -15,8 +15,8 @@ import uuid
 from collections.abc import Mapping
 from dataclasses import dataclass, replace
 
+from lakelog.api.binding.context import TopicContext
 from lakelog.api.operations.appending.append import append_prepared
-from lakelog.api.topic import Topic
 from lakelog.errors import NOTHING_WRITTEN, Conflict, ExpectedOffsetMismatch, FencedEpoch, InvalidConfig, LakelogError
 from lakelog.ingest.inputs.opening import FileOptions
 from lakelog.ingest.messages.decoding import Decoding
@@ -85,7 +85,7 @@ class KafkaPosition:
     last_topic_id: str | None
 
 
-def find_position(topic: Topic, source: KafkaSettings) -> KafkaPosition:
+def find_position(topic: TopicContext, source: KafkaSettings) -> KafkaPosition:
     """Find the read position and the end offsets of a Kafka source.
 
     Raises:
@@ -139,24 +139,22 @@ def find_position(topic: Topic, source: KafkaSettings) -> KafkaPosition:
     )
 
 
-def _record_start_offsets(topic: Topic, source: KafkaSettings, firsts: Mapping[int, int], epoch: int) -> bool:
+def _record_start_offsets(topic: TopicContext, source: KafkaSettings, firsts: Mapping[int, int], epoch: int) -> bool:
     """Record the start offsets in the ledger, bypassing the quality gate.
 
     Return False if another process recorded them first, or if the log was restored.
     """
     empty = topic.spark.createDataFrame([], build_schema(key=topic.types.key, value=topic.types.value))
     token = SourceToken.of(source.identity, [offsets.build_ledger_entry({}, offsets.build_start_step(firsts))])
-    topic._context.prepare_write()
+    topic.prepare_write()
     try:
-        return not append_prepared(
-            topic._context, empty, FileOptions(), AppendOptions(token=token, epoch=epoch)
-        ).repeated
+        return not append_prepared(topic, empty, FileOptions(), AppendOptions(token=token, epoch=epoch)).repeated
     except FencedEpoch:
         return False
 
 
 def _prepare_mirror(
-    topic: Topic, source: KafkaSettings, connection: Connection, ends: Mapping[int, int]
+    topic: TopicContext, source: KafkaSettings, connection: Connection, ends: Mapping[int, int]
 ) -> dict[int, int]:
     """Return a mirror's end offsets. An empty log first becomes a mirror that starts where its source does."""
     offsets.require_same_partitions(topic.name, source, topic.partitions, ends)
@@ -168,7 +166,7 @@ def _prepare_mirror(
     mirrored = MirroredRanges(source.identity, {})
     attempts = Attempts(topic.name, "could not start the mirror", effect=NOTHING_WRITTEN)
     while attempts.start_next():
-        end = topic._context.prepare_write(pin=True)
+        end = topic.prepare_write(pin=True)
         if any(tail.state.mirror is not None or tail.batch is not None or tail.end for tail in end.tails.values()):
             require_mirror_source(topic.name, end.tails, mirrored)
             return {index: tail.end for index, tail in sorted(end.tails.items())}
@@ -179,7 +177,7 @@ def _prepare_mirror(
             return {index: tail.end for index, tail in sorted(read_log_end(topic.log).tails.items())}
 
 
-def _start_mirror(topic: Topic, source: KafkaSettings, end: LogEnd, firsts: Mapping[int, int]) -> bool:
+def _start_mirror(topic: TopicContext, source: KafkaSettings, end: LogEnd, firsts: Mapping[int, int]) -> bool:
     """Mark an empty log as a mirror from the given offsets. Return False if the log has changed since ``end``."""
     require_writable(topic.log, end)
     identity = uuid.uuid4().hex
@@ -189,7 +187,7 @@ def _start_mirror(topic: Topic, source: KafkaSettings, end: LogEnd, firsts: Mapp
     return change_state(topic.log, end, states, "mirror", now=topic.clock(), of_state=False) is not None
 
 
-def ingest(topic: Topic, source: KafkaSettings, *, on_progress: ProgressCallback = ignore_progress) -> Taken:
+def ingest(topic: TopicContext, source: KafkaSettings, *, on_progress: ProgressCallback = ignore_progress) -> Taken:
     """Append the new messages of a Kafka topic, up to its current end offsets.
 
     Raises:
@@ -250,7 +248,9 @@ def _name_position(source: KafkaSettings, at: offsets.Offsets) -> str:
     return f"{source.identity} {sorted(at.items())}"
 
 
-def _plan_step(topic: Topic, source: KafkaSettings, position: KafkaPosition, at: offsets.Offsets) -> OffsetBatch | None:
+def _plan_step(
+    topic: TopicContext, source: KafkaSettings, position: KafkaPosition, at: offsets.Offsets
+) -> OffsetBatch | None:
     """Plan the next append. It leaves no older message behind in another partition, unless timestamps order the topic.
 
     Other versions are not enough, because a tombstone has none.
@@ -268,7 +268,7 @@ def _plan_step(topic: Topic, source: KafkaSettings, position: KafkaPosition, at:
     return step.stop_at({index: offset for (_, index), offset in stops.items()}) if stops else step
 
 
-def was_recreated(topic: Topic, source: KafkaSettings) -> bool:
+def was_recreated(topic: TopicContext, source: KafkaSettings) -> bool:
     """Return whether the Kafka topic is known not to be the one that the topic has read. Reads no new message."""
     is_mirror = any(tail.state.mirror for tail in read_log_end(topic.log).tails.values())
     if not (is_mirror or ledger.read_entries(topic.log, source.identity)):
@@ -281,7 +281,7 @@ def was_recreated(topic: Topic, source: KafkaSettings) -> bool:
     return False
 
 
-def _require_same_topic(topic: Topic, source: KafkaSettings, position: KafkaPosition) -> offsets.LastMessages:
+def _require_same_topic(topic: TopicContext, source: KafkaSettings, position: KafkaPosition) -> offsets.LastMessages:
     """Detect a recreated topic that has outgrown the read position, by reading the last consumed messages again.
 
     If retention or compaction has removed them all, the topic id decides. It comes second because a topic that was
@@ -304,14 +304,14 @@ def _require_same_topic(topic: Topic, source: KafkaSettings, position: KafkaPosi
 
 
 def _fetch_last_messages(
-    topic: Topic, source: KafkaSettings, position: KafkaPosition, spans: Mapping[int, tuple[int, int]]
+    topic: TopicContext, source: KafkaSettings, position: KafkaPosition, spans: Mapping[int, tuple[int, int]]
 ) -> offsets.LastMessages:
     last = source.fetch_last_messages(spans)
     return kafka.fetch_last_messages(topic.spark, position.connection, spans) if last is None else last
 
 
 def _check_tombstones(
-    topic: Topic, source: KafkaSettings, position: KafkaPosition, last: offsets.LastMessages
+    topic: TopicContext, source: KafkaSettings, position: KafkaPosition, last: offsets.LastMessages
 ) -> Resynced:
     """Compare the topic's keys with Kafka's on request, or if Kafka may have removed unread tombstones."""
     connection = position.connection
@@ -330,7 +330,7 @@ def _check_tombstones(
 
 
 def _append_step(
-    topic: Topic, source: KafkaSettings, position: KafkaPosition, known: Mapping[int, int], step: OffsetBatch
+    topic: TopicContext, source: KafkaSettings, position: KafkaPosition, known: Mapping[int, int], step: OffsetBatch
 ) -> Appended | None:
     """Append one step. Return None if another process appended it first, or if the log was restored."""
     mirrored = None
@@ -349,12 +349,12 @@ def _append_step(
     try:
         with kafka.translate_errors(position.connection):
             frame = kafka.read_messages(topic.spark, position.connection, span)
-            skipped = read_skipped(topic._context.properties, source.identity)
+            skipped = read_skipped(topic.properties, source.identity)
             present = select_present(topic, position.connection, skipped, at=known, ends=position.ends)
             frame = drop_skipped(frame, present)
             records = KafkaRecords(frame, position.decoding, mirrored=mirrored, single_partition=len(span) == 1)
             deliveries = source.deliver(topic.name, records)
-            result = try_append(topic, deliveries, token, position.epoch, **source.mapping.arguments())
+            result = try_append(topic, deliveries, token, position.epoch, mapping=source.mapping)
     except ExpectedOffsetMismatch:
         if mirrored is None:
             raise
@@ -368,7 +368,7 @@ def _append_step(
 
 
 def _diagnose_data_loss(
-    topic: Topic, source: KafkaSettings, position: KafkaPosition, step: OffsetBatch
+    topic: TopicContext, source: KafkaSettings, position: KafkaPosition, step: OffsetBatch
 ) -> LakelogError:
     """Find the missing offsets after a read failed with data loss, and build the error."""
     ends = kafka.fetch_end_offsets(topic.spark, position.connection)

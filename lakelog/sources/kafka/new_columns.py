@@ -11,10 +11,12 @@ from lakelog.model.hints import spell_option
 from lakelog.model.records import Types
 
 if TYPE_CHECKING:
-    from lakelog.api.topic import Topic
+    from lakelog.api.binding.context import TopicContext
 
 
-def describe_new_columns(topic: Topic, records: KafkaRecords, earlier: Types, *, had_rows: bool) -> dict[str, int]:
+def describe_new_columns(
+    topic: TopicContext, records: KafkaRecords, earlier: Types, *, had_rows: bool
+) -> dict[str, int]:
     """Store the comments of the fields that the ``earlier`` types lacked, and warn of the defaults that old rows lack.
 
     Cost: nothing unless the types have changed, and then at most one commit of properties.

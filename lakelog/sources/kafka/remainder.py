@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Sequence
 from typing import TYPE_CHECKING
 
-from lakelog.api.topic import Topic
+from lakelog.api.binding.context import TopicContext
 from lakelog.ingest.inputs.mapping import translate_mapping_errors
 from lakelog.ingest.messages.decoding import Decoding
 from lakelog.log.source_positions import KafkaOffsets
@@ -24,7 +24,7 @@ if TYPE_CHECKING:
     from pyspark.sql import DataFrame
 
 
-def find_kafka_remainder(topic: Topic, source: KafkaSettings) -> Remainder:
+def find_kafka_remainder(topic: TopicContext, source: KafkaSettings) -> Remainder:
     """Offer the messages without the reverted ones. In a recreated Kafka topic, their offsets have other messages."""
     skipped = list_reverted_ranges(topic, source)
     if skipped and was_recreated(topic, source):
@@ -32,7 +32,7 @@ def find_kafka_remainder(topic: Topic, source: KafkaSettings) -> Remainder:
     return Remainder(read_records=lambda: read_remaining_records(topic, source, skipped), skipped=skipped)
 
 
-def read_remaining_records(topic: Topic, source: KafkaSettings, skipped: Skipped) -> DataFrame:
+def read_remaining_records(topic: TopicContext, source: KafkaSettings, skipped: Skipped) -> DataFrame:
     """Decode the messages that a first load would read."""
     connection = reader.Connection.of(source)
     decoding = Decoding.of(source.decode, f"{source}: decode")

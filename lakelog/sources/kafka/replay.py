@@ -18,7 +18,7 @@ from lakelog.sources.replay import Part, Position, Replay
 if TYPE_CHECKING:
     from pyspark.sql import DataFrame
 
-    from lakelog.api.topic import Topic
+    from lakelog.api.binding.context import TopicContext
 
 
 class KafkaReplay(Replay):
@@ -27,7 +27,7 @@ class KafkaReplay(Replay):
     OPTION = "starting_offsets"
     MEANING = "the next offset that the job would read in each partition"
 
-    def __init__(self, topic: Topic, source: KafkaSettings) -> None:
+    def __init__(self, topic: TopicContext, source: KafkaSettings) -> None:
         self._topic = topic
         self._source = source
         self._found = loading.find_position(topic, source)

@@ -38,7 +38,7 @@ from lakelog.storage.joins import hint_shuffle
 if TYPE_CHECKING:
     from pyspark.sql import DataFrame
 
-    from lakelog.api.topic import Topic
+    from lakelog.api.binding.context import TopicContext
     from lakelog.ingest.messages.decoding import Decoding
     from lakelog.sources.kafka.reader import Connection
     from lakelog.sources.kafka.settings import KafkaSettings
@@ -60,7 +60,7 @@ class _Missing(NamedTuple):
 
 
 def resync(
-    topic: Topic, source: KafkaSettings, connection: Connection, decoding: Decoding, cleanup: Cleanup | None
+    topic: TopicContext, source: KafkaSettings, connection: Connection, decoding: Decoding, cleanup: Cleanup | None
 ) -> Resynced:
     """Compare the topic's live keys with Kafka's, and delete or report the missing ones as the source's settings say.
 
@@ -125,7 +125,9 @@ def resync(
     return Resynced(warnings=apply_policy(topic, {hazard: 0}))
 
 
-def _find_missing_rows(topic: Topic, source: KafkaSettings, connection: Connection, decoding: Decoding) -> _Missing:
+def _find_missing_rows(
+    topic: TopicContext, source: KafkaSettings, connection: Connection, decoding: Decoding
+) -> _Missing:
     """Find the live rows whose key is in no message, not even a tombstone or an invalid one."""
     # The rows are pinned first, so that Kafka is read at least as far as any of them came from.
     rows = read_fresh_rows(topic.log, read_topic_state(topic.log)).filter("NOT tombstone AND key IS NOT NULL")
@@ -142,7 +144,7 @@ def _find_missing_rows(topic: Topic, source: KafkaSettings, connection: Connecti
     return _Missing(frames.checkpoint_lazily(rows.select("partition", "offset")), invalid)
 
 
-def _are_loaded_from(topic: Topic, source: KafkaSettings, rows: DataFrame) -> bool:
+def _are_loaded_from(topic: TopicContext, source: KafkaSettings, rows: DataFrame) -> bool:
     """Return whether a source's loads appended all the rows at these partitions and offsets."""
     spans = [
         (index, first, end)
@@ -156,7 +158,7 @@ def _are_loaded_from(topic: Topic, source: KafkaSettings, rows: DataFrame) -> bo
 
 
 def decode_messages(
-    topic: Topic, messages: DataFrame, decoding: Decoding, source: Source, *, only_keys: bool = False
+    topic: TopicContext, messages: DataFrame, decoding: Decoding, source: Source, *, only_keys: bool = False
 ) -> DataFrame:
     """Decode and map messages as an append would, ignoring the columns that the topic lacks.
 
@@ -171,11 +173,11 @@ def decode_messages(
         return parse_known_columns(opened, mapping, topic.types)
 
 
-def _delete_rows(topic: Topic, missing: DataFrame) -> Appended | None:
+def _delete_rows(topic: TopicContext, missing: DataFrame) -> Appended | None:
     """Sync the missing rows with an empty dump. A key that has changed since has another offset, and stays."""
     empty = topic.spark.createDataFrame([], build_schema(key=topic.types.key, value=topic.types.value))
 
     def narrow(dump: Request, current: CurrentRows) -> tuple[Request, DataFrame]:
         return dump, current.read_all().join(missing, ["partition", "offset"], "left_semi")
 
-    return sync_rows(topic._context, empty, RowMapping(), narrow=narrow, skip_if_equal=True)[0]
+    return sync_rows(topic, empty, RowMapping(), narrow=narrow, skip_if_equal=True)[0]

@@ -20,14 +20,14 @@ from lakelog.sources.kafka.settings import KafkaSettings
 if TYPE_CHECKING:
     from pyspark.sql import DataFrame
 
-    from lakelog.api.topic import Topic
+    from lakelog.api.binding.context import TopicContext
 
 
-def list_reverted_ranges(topic: Topic, source: KafkaSettings) -> Skipped:
+def list_reverted_ranges(topic: TopicContext, source: KafkaSettings) -> Skipped:
     """Return the `SkippedLoad` of each load that the topic has reverted or skips, by the load's short id."""
     mirror = scan_log_end(topic.log).tails[0].state.mirror
     reverted = list_reverted_loads(Appends(topic.log), mirror).get(source.identity, {})
-    skipped = {**read_skipped(topic._context.properties, source.identity), **reverted}
+    skipped = {**read_skipped(topic.properties, source.identity), **reverted}
     if mirror != source.identity or not skipped:
         return skipped
     # A mirror's log does not record the id.
@@ -36,7 +36,7 @@ def list_reverted_ranges(topic: Topic, source: KafkaSettings) -> Skipped:
 
 
 def select_present(
-    topic: Topic, connection: Connection, skipped: Skipped, *, at: Mapping[int, int], ends: Mapping[int, int]
+    topic: TopicContext, connection: Connection, skipped: Skipped, *, at: Mapping[int, int], ends: Mapping[int, int]
 ) -> Skipped:
     """Select the loads that this Kafka topic has after the offsets ``at``. Cost: a small Spark job for each."""
 

@@ -25,7 +25,7 @@ from lakelog.sources.remainder import Remainder
 if TYPE_CHECKING:
     from pyspark.sql import SparkSession
 
-    from lakelog.api.topic import Topic
+    from lakelog.api.binding.context import TopicContext
     from lakelog.sources.replay import Replay
     from lakelog.sources.sample import Sampler
 
@@ -54,7 +54,7 @@ class KafkaSource(KafkaSettings):
 
         return KafkaSampler(self, topic, start_spark)
 
-    def find_remainder(self, topic: Topic) -> Remainder:
+    def find_remainder(self, topic: TopicContext) -> Remainder:
         """Offer the messages that Kafka's retention and compaction have left."""
         from lakelog.sources.kafka.remainder import find_kafka_remainder
 
@@ -91,19 +91,19 @@ class KafkaSource(KafkaSettings):
         )
         return dataclasses.replace(self, pinned=PinnedEnds(ends, fetched_ms))
 
-    def open_replay(self, topic: Topic) -> Replay | None:
+    def open_replay(self, topic: TopicContext) -> Replay | None:
         """Return the unread messages. An adopted topic cannot be a mirror, which `append` reports."""
         from lakelog.sources.kafka.replay import KafkaReplay
 
         return None if self.mirror else KafkaReplay(topic, self)
 
-    def check(self, topic: Topic) -> None:
+    def check(self, topic: TopicContext) -> None:
         """Check the broker and the read position. The first call records the start offsets."""
         from lakelog.sources.kafka import loading as kafka
 
         kafka.find_position(topic, self)
 
-    def append(self, topic: Topic, on_progress: ProgressCallback = ignore_progress) -> Taken:
+    def append(self, topic: TopicContext, on_progress: ProgressCallback = ignore_progress) -> Taken:
         """Append the new messages."""
         from lakelog.sources.kafka import loading as kafka
 
@@ -134,7 +134,7 @@ class WatchedKafkaSource(KafkaSource):
         client = find_client(self)
         return client is not None and client.is_down
 
-    def measure_backlog(self, topic: Topic) -> Backlog | None:
+    def measure_backlog(self, topic: TopicContext) -> Backlog | None:
         """Count the unread offsets, if the topic has a position and the broker answers."""
         position = {} if self.is_down() else read_position(topic, self)
         ends = self.fetch_end_offsets() if position else None
@@ -159,12 +159,12 @@ class WatchedKafkaSource(KafkaSource):
         self._require_broker()
         return super().pin(start_spark)
 
-    def check(self, topic: Topic) -> None:
+    def check(self, topic: TopicContext) -> None:
         """Check the broker and the read position."""
         self._require_broker()
         super().check(topic)
 
-    def append(self, topic: Topic, on_progress: ProgressCallback = ignore_progress) -> Taken:
+    def append(self, topic: TopicContext, on_progress: ProgressCallback = ignore_progress) -> Taken:
         """Append the new messages."""
         self._require_broker()
         return super().append(topic, on_progress)

@@ -20,7 +20,7 @@ from lakelog.sources.kafka import offsets, secrets
 from lakelog.sources.kafka.settings import KafkaSettings
 
 if TYPE_CHECKING:
-    from lakelog.api.topic import Topic
+    from lakelog.api.binding.context import TopicContext
 
 TIMEOUT_SECONDS = 5.0
 # A broker that has never answered may be reachable only from Spark's cluster, so it is left alone for this long.
@@ -167,7 +167,7 @@ def find_client(source: KafkaSettings) -> _Client | None:
     return _connect((("bootstrap.servers", source.bootstrap_servers), *sorted(settings.items())))
 
 
-def read_position(topic: Topic, source: KafkaSettings) -> dict[int, int]:
+def read_position(topic: TopicContext, source: KafkaSettings) -> dict[int, int]:
     """Return the next offset to load by partition. It is empty before the first load."""
     if not source.mirror:
         return offsets.find_consumed_offsets(ledger.read_entries(topic.log, source.identity))

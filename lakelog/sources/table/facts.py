@@ -31,13 +31,13 @@ from lakelog.storage.change_feed import Changes, translate_missing_files
 if TYPE_CHECKING:
     from pyspark.sql import DataFrame
 
-    from lakelog.api.topic import Topic
+    from lakelog.api.binding.context import TopicContext
 
 
 class VersionFacts(Facts):
     """The `Facts` of a pending version, and the rows that its plan can name. Nothing is read twice."""
 
-    def __init__(self, topic: Topic, source: TableSettings, position: TablePosition, version: int) -> None:
+    def __init__(self, topic: TopicContext, source: TableSettings, position: TablePosition, version: int) -> None:
         self._topic = topic
         self._spark = topic.spark
         self._source = source
@@ -123,13 +123,13 @@ class VersionFacts(Facts):
         if self._source.transform:
             # Only the function could tell which removed row the topic's row was made of.
             return Affected()
-        return self._find_removed_keys(span).find_outdated(self._topic._context)
+        return self._find_removed_keys(span).find_outdated(self._topic)
 
     def find_lowered_keys(self, span: Span) -> Affected:
         # Only a transform could tell the ordering values of the removed rows.
         if self._source.transform or not self._topic.rule.columns:
             return Affected()
-        return self._find_removed_keys(span).find_lowered(self._topic._context)
+        return self._find_removed_keys(span).find_lowered(self._topic)
 
     def read_table(self, version: int) -> DataFrame:
         """Return all rows of a version, with the columns that were added since."""
@@ -144,7 +144,7 @@ class VersionFacts(Facts):
         """Drop the erased keys, unless only a transform tells the keys. They are then dropped from its result."""
         if self._source.transform:
             return rows
-        return changes.drop_erased(self._topic._context, rows, self._source.mapping)
+        return changes.drop_erased(self._topic, rows, self._source.mapping)
 
     @cached_property
     def _feed(self) -> Changes | None:

@@ -26,7 +26,7 @@ from lakelog.storage.local_tables import try_read
 if TYPE_CHECKING:
     from pyspark.sql import SparkSession
 
-    from lakelog.api.topic import Topic
+    from lakelog.api.binding.context import TopicContext
 
 # Concurrent writers push the wanted commits further back in the history.
 EXTRA_HISTORY = 100
@@ -61,22 +61,22 @@ def is_same_table(spark: SparkSession, table: TableRef, detail: Mapping[str, Any
 
 
 def find_earlier_read(
-    topic: Topic, source: TableSettings, detail: Mapping[str, Any], end: LogEnd
+    topic: TopicContext, source: TableSettings, detail: Mapping[str, Any], end: LogEnd
 ) -> EarlierRead | None:
     """Find an earlier read of the table of a source that has no ledger entry. Prefer one whose records remain."""
     reads = sorted(_list_reads(topic, end), key=lambda read: read.source is None)
     return next((read for read in reads if is_same_table(topic.spark, source.ref, detail, read.entry)), None)
 
 
-def build_reads_property(topic: Topic, end: LogEnd) -> dict[str, str]:
+def build_reads_property(topic: TopicContext, end: LogEnd) -> dict[str, str]:
     """Return the property with which a topic's replacement recognizes the tables that the topic has read."""
     states = {read.entry.content: read.entry.more for read in reversed(_list_reads(topic, end))}
     return {INHERITED_READS: json.dumps(states)} if states else {}
 
 
-def _list_reads(topic: Topic, end: LogEnd) -> list[EarlierRead]:
+def _list_reads(topic: TopicContext, end: LogEnd) -> list[EarlierRead]:
     """List the last read of each table by each source, highest version first."""
-    inherited = INHERITED_READS.read(topic._context.properties)
+    inherited = INHERITED_READS.read(topic.properties)
     reads = [EarlierRead(None, LedgerEntry("", 0, first_id, more=state)) for first_id, state in inherited.items()]
     if end.epoch or any(end.ends().values()):
         for row in select_entries(read_token_rows(topic.log, "TRUE")):

@@ -29,10 +29,10 @@ from lakelog.sources.table.sharing import build_token, group_versions, name_vers
 from lakelog.storage.lost_executors import repeat_if_lost
 
 if TYPE_CHECKING:
-    from lakelog.api.topic import Topic
+    from lakelog.api.binding.context import TopicContext
 
 
-def ingest(topic: Topic, source: TableSettings, *, on_progress: ProgressCallback = ignore_progress) -> Taken:
+def ingest(topic: TopicContext, source: TableSettings, *, on_progress: ProgressCallback = ignore_progress) -> Taken:
     """Append the changes of a table since the last call.
 
     Raises:
@@ -55,7 +55,7 @@ def ingest(topic: Topic, source: TableSettings, *, on_progress: ProgressCallback
 
 
 def _settle_removals(
-    topic: Topic, source: TableSettings, position: TablePosition
+    topic: TopicContext, source: TableSettings, position: TablePosition
 ) -> tuple[TableSettings, TablePosition]:
     """Give a source without ``removed_rows`` the value that the table's signs settle, if rows may have left it."""
     pending = [position.commits[version] for version in position.rewrites if position.commits[version].may_remove_rows]
@@ -80,12 +80,12 @@ class _Loader:
     """
 
     def __init__(
-        self, topic: Topic, source: TableSettings, done: list[TakenBatch], on_progress: ProgressCallback
+        self, topic: TopicContext, source: TableSettings, done: list[TakenBatch], on_progress: ProgressCallback
     ) -> None:
         self._topic = topic
         self._done = done
         self._on_progress = on_progress
-        is_guess = guesses.is_guess(source, topic._context.properties)
+        is_guess = guesses.is_guess(source, topic.properties)
         stated = replace(source, removed_rows=None) if is_guess else source
         self._source, self._position = _settle_removals(topic, stated, find_position(topic, stated))
         confirmation = allow_hint(topic, REMOVED_KEYS) if is_guess else ""
@@ -164,7 +164,7 @@ class _Loader:
                 self._reader.deliver(rows, records),
                 token,
                 self._position.epoch,
-                **source.mapping.arguments(),
+                mapping=source.mapping,
             )
         if result is None:
             return None

@@ -27,7 +27,7 @@ from lakelog.storage import change_feed, history, tables
 if TYPE_CHECKING:
     from pyspark.sql import DataFrame, SparkSession
 
-    from lakelog.api.topic import Topic
+    from lakelog.api.binding.context import TopicContext
 
 
 def choose_for_adoption(
@@ -96,14 +96,16 @@ def _cast_like(keys: DataFrame, target: DataFrame) -> DataFrame:
     return keys.toDF(*target.columns).select(columns).dropna()
 
 
-def explain_removed_keys(topic: Topic, source: TableSettings, table: TableRef, differences: DataFrame) -> list[str]:
+def explain_removed_keys(
+    topic: TopicContext, source: TableSettings, table: TableRef, differences: DataFrame
+) -> list[str]:
     """Return a warning if the table treats keys that left the source differently than ``removed_rows`` does."""
     keeps_keys = source.has_events
     if keeps_keys:
         suspects = differences.filter("difference = 'extra'")
     else:
         suspects = differences.filter(f"difference = 'missing' AND ours.tombstone AND cause != '{ERASED}'")
-    if keeps_keys or find_origin(source, topic._context.properties) == CONFIRMED:
+    if keeps_keys or find_origin(source, topic.properties) == CONFIRMED:
         suspects = suspects.filter("NOT is_pending")
     if suspects.isEmpty():
         return []

@@ -26,7 +26,7 @@ from lakelog.storage import tables
 from lakelog.storage.session_conf import run_foreign_query
 
 if TYPE_CHECKING:
-    from lakelog.api.topic import Topic
+    from lakelog.api.binding.context import TopicContext
 
 # The position before the first load.
 NO_VERSION = -1
@@ -71,7 +71,7 @@ class TablePosition:
         return not self.is_whole_read(version) and version not in self.rewrites and version not in self.skipped
 
 
-def find_position(topic: Topic, source: TableSettings) -> TablePosition:
+def find_position(topic: TopicContext, source: TableSettings) -> TablePosition:
     """Find the versions of a table that are not in the log yet.
 
     Raises:
@@ -102,7 +102,7 @@ def find_position(topic: Topic, source: TableSettings) -> TablePosition:
             actual=detail["id"],
             source=str(source),
         )
-    places = read_skipped(topic._context.properties, source.identity).values()
+    places = read_skipped(topic.properties, source.identity).values()
     skipped = {place["version"] for place in places if place["table"] == identity}
     signs = () if last is None else TableVersion.of(last).signs
     position = TablePosition(identity, None, [], end.epoch, {}, detail=detail, signs=signs, skipped=skipped)
@@ -139,16 +139,16 @@ def find_start(properties: Mapping[str, str], source: TableSettings) -> Start | 
     return Start(**stored) if stored and source.has_events else None
 
 
-def _read_from_start(topic: Topic, source: TableSettings, location: str) -> dict[int, Commit]:
+def _read_from_start(topic: TopicContext, source: TableSettings, location: str) -> dict[int, Commit]:
     """Return the commits from a staging table's `Start` on, or none if the table still has that batch."""
-    start = find_start(topic._context.properties, source)
+    start = find_start(topic.properties, source)
     if start is None or tables.read_latest_version(topic.spark, source.ref) <= start.version:
         return {}
     commits = read_later_commits(topic, source, start.version - 1, location)
     return commits if must_go_back(start, commits) else {}
 
 
-def read_later_commits(topic: Topic, source: TableSettings, consumed: int, location: str) -> dict[int, Commit]:
+def read_later_commits(topic: TopicContext, source: TableSettings, consumed: int, location: str) -> dict[int, Commit]:
     """Return all commits after a version. Raise `Refused` if the history lacks some, or ends before that version."""
     newest = tables.read_latest_version(topic.spark, source.ref)
     if consumed > newest:
@@ -192,7 +192,7 @@ def advise_reload() -> str:
     )
 
 
-def read_last_entry(topic: Topic, source: TableSettings) -> LedgerEntry | None:
+def read_last_entry(topic: TopicContext, source: TableSettings) -> LedgerEntry | None:
     """Return the ledger entry of the newest consumed version, or None before the first load."""
     return max(ledger.read_entries(topic.log, *source.identities).values(), key=get_version, default=None)
 

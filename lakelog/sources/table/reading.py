@@ -30,7 +30,7 @@ from lakelog.storage.errors import find_missing_file
 if TYPE_CHECKING:
     from pyspark.sql import DataFrame
 
-    from lakelog.api.topic import Topic
+    from lakelog.api.binding.context import TopicContext
 
 
 class Records(NamedTuple):
@@ -52,7 +52,7 @@ class Records(NamedTuple):
 class VersionReader:
     """Reads the versions after a position."""
 
-    topic: Topic
+    topic: TopicContext
     source: TableSettings
     position: TablePosition
     confirmation: str = ""
@@ -76,7 +76,7 @@ class VersionReader:
             confirmation=self.confirmation,
             restore=restore,
             keeps_history=_needs_each_version(self.topic.config),
-            is_trial=is_on_trial(self.topic.log, self.topic._context.properties),
+            is_trial=is_on_trial(self.topic.log, self.topic.properties),
         )
         with contextlib.ExitStack() as settings:
             try:
@@ -106,7 +106,7 @@ class VersionReader:
         # The reload of a table of current rows is named after the newest version, which may be an append.
         is_reload |= records.plan.span is not None and records.plan.span.drops_erased
         if not self.position.is_whole_read(version) and (is_reload or self.position.commits[version].is_overwrite):
-            keep_rows = functools.partial(drop_erased, self.topic._context, mapping=source.mapping)
+            keep_rows = functools.partial(drop_erased, self.topic, mapping=source.mapping)
         return deliver(name=source.name_version(version), keep_rows=keep_rows, removed=records.removed)
 
     def _read_around_transform(self, plan: Plan, facts: VersionFacts) -> Records:
@@ -150,7 +150,7 @@ def _needs_each_version(config: TopicConfig) -> bool:
     return config.flag(history_settings.TIME) or is_enabled(config.text(HISTORY_TABLE))
 
 
-def _build_expired_error(topic: Topic, source: TableSettings, version: int, cause: str) -> Refused:
+def _build_expired_error(topic: TopicContext, source: TableSettings, version: int, cause: str) -> Refused:
     return Refused(
         f"{topic.name}: the changes in version {version} of {source} can no longer be read, because its files have"
         f" expired. {cause}",
@@ -162,7 +162,7 @@ def _build_expired_error(topic: Topic, source: TableSettings, version: int, caus
 
 
 @contextlib.contextmanager
-def _translate_expired_files(topic: Topic, source: TableSettings, version: int) -> Iterator[None]:
+def _translate_expired_files(topic: TopicContext, source: TableSettings, version: int) -> Iterator[None]:
     """Raise SOURCE_EXPIRED if the block misses a file that the version had and the table no longer has.
 
     VACUUM has removed such a file. One that the table still lists may come back, and keeps its error.

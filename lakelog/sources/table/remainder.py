@@ -37,15 +37,15 @@ from lakelog.storage.session_conf import run_foreign_query
 if TYPE_CHECKING:
     from pyspark.sql import DataFrame, SparkSession
 
-    from lakelog.api.topic import Topic
+    from lakelog.api.binding.context import TopicContext
 
 # The number of commits among which to look for a table's last delivery.
 RECENT_COMMITS = 20
 
 
-def find_table_remainder(topic: Topic, source: TableSettings) -> Remainder:
+def find_table_remainder(topic: TopicContext, source: TableSettings) -> Remainder:
     """Offer the table's rows. Only a table of events, or a transform, can lose a row without deleting its key."""
-    properties = topic._context.properties
+    properties = topic.properties
     skipped, warnings = list_reverted_versions(topic, source, read_skipped(properties, source.identity))
     handover = Handover()
     if source.starting_version is not None:
@@ -67,14 +67,14 @@ def find_table_remainder(topic: Topic, source: TableSettings) -> Remainder:
     )
 
 
-def _plan_handover(topic: Topic, source: TableSettings, skipped: Collection[str]) -> Handover:
+def _plan_handover(topic: TopicContext, source: TableSettings, skipped: Collection[str]) -> Handover:
     """Find out whether a table of events is a staging table, and where its first read should then be."""
     try:
         commits = list(read_commits(topic.spark, source.ref, RECENT_COMMITS).values())
     except LakelogError:
         # A source that cannot be read is reported by the backfill's load.
         return Handover()
-    properties = topic._context.properties
+    properties = topic.properties
     reverted = {item.name for item in list_loaded_versions(Appends(topic.log), source) if item.is_reverted}
     reverted.update(read_all(properties).get(source.identity, ()))
     consumed = find_consumed_version(source, read_last_entry(topic, source))
@@ -85,7 +85,7 @@ def _plan_handover(topic: Topic, source: TableSettings, skipped: Collection[str]
     return plan_handover(topic.name, str(source), commits, consumed=consumed, repeats_reverted=repeats_reverted)
 
 
-def _can_repeat_from(topic: Topic, source: TableSettings, first: int) -> bool:
+def _can_repeat_from(topic: TopicContext, source: TableSettings, first: int) -> bool:
     """Return whether the versions from ``first`` to the topic's position are known to be readable."""
     entries = [entry for entry in Appends(topic.log).entries if entry.source in source.identities]
     if not entries:
@@ -95,7 +95,7 @@ def _can_repeat_from(topic: Topic, source: TableSettings, first: int) -> bool:
     return select_expired_versions(topic.spark, source, [whole]) == []
 
 
-def read_records(topic: Topic, source: TableSettings, skipped: Collection[int] = ()) -> DataFrame:
+def read_records(topic: TopicContext, source: TableSettings, skipped: Collection[int] = ()) -> DataFrame:
     """Return the table's rows as records, without the events of ``skipped`` versions."""
     table = tables.read(topic.spark, source.ref)
     if skipped:
@@ -105,7 +105,7 @@ def read_records(topic: Topic, source: TableSettings, skipped: Collection[int] =
     return _parse_records(topic, source, records)
 
 
-def read_continued_records(topic: Topic, source: TableSettings, commits: Mapping[int, Commit]) -> DataFrame:
+def read_continued_records(topic: TopicContext, source: TableSettings, commits: Mapping[int, Commit]) -> DataFrame:
     """Do the same for a topic that has taken over from another job, whose function has never seen the whole table."""
     if source.transform is None or not source.has_events:
         return read_records(topic, source)
@@ -114,7 +114,7 @@ def read_continued_records(topic: Topic, source: TableSettings, commits: Mapping
     return _parse_records(topic, source, source.deliver(topic.name, rows, describe))
 
 
-def _parse_records(topic: Topic, source: TableSettings, records: object) -> DataFrame:
+def _parse_records(topic: TopicContext, source: TableSettings, records: object) -> DataFrame:
     rows = open_records(topic.spark, records, FileOptions(), topic.types)
     return parse_known_columns(rows, source.mapping, topic.types)
 

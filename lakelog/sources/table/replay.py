@@ -25,7 +25,7 @@ from lakelog.storage import tables
 from lakelog.storage.session_conf import run_foreign_query
 
 if TYPE_CHECKING:
-    from lakelog.api.topic import Topic
+    from lakelog.api.binding.context import TopicContext
 
 # The number of versions that are told apart. A job that is further behind needs a stated position.
 MAX_VERSIONS = 1000
@@ -37,7 +37,7 @@ class TableReplay(Replay):
     OPTION = "starting_version"
     MEANING = "the first version that the job has not applied"
 
-    def __init__(self, topic: Topic, source: TableSettings) -> None:
+    def __init__(self, topic: TopicContext, source: TableSettings) -> None:
         self._topic = topic
         self._source = source
         self._epoch = read_log_end(topic.log).epoch

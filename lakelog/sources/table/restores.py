@@ -32,10 +32,10 @@ from lakelog.storage import change_feed, history, tables
 if TYPE_CHECKING:
     from pyspark.sql import Row, SparkSession
 
-    from lakelog.api.topic import Topic
+    from lakelog.api.binding.context import TopicContext
 
 
-def find_restores(topic: Topic, source: TableSettings, position: TablePosition) -> Mapping[int, Restore]:
+def find_restores(topic: TopicContext, source: TableSettings, position: TablePosition) -> Mapping[int, Restore]:
     """Describe each unread RESTORE, by version. Cost: a read of the history and of the loads for each."""
     if position.taken is None:
         return {}
@@ -46,7 +46,7 @@ def find_restores(topic: Topic, source: TableSettings, position: TablePosition) 
     }
 
 
-def _describe(topic: Topic, source: TableSettings, commit: Row) -> Restore:
+def _describe(topic: TopicContext, source: TableSettings, commit: Row) -> Restore:
     version = int(commit["version"])
     try:
         target = _find_target(topic.spark, source, commit)
@@ -106,7 +106,7 @@ def find_first_read(appends: Appends, source: TableSettings) -> int:
     return next((TableVersion.of(entry).version for entry in entries if entry.name == str(NO_VERSION)), NO_VERSION)
 
 
-def prefer_revert(topic: Topic, source: TableSettings, restore: Restore) -> Restore:
+def prefer_revert(topic: TopicContext, source: TableSettings, restore: Restore) -> Restore:
     """Leave a RESTORE unread if reverting the versions that it took back gives its state, which its records may not."""
     appends = Appends(topic.log)
     start = find_consumed_version(source, None) or find_first_read(appends, source)
@@ -114,13 +114,13 @@ def prefer_revert(topic: Topic, source: TableSettings, restore: Restore) -> Rest
     return replace(restore, only_takes_back=True) if can_revert and not source.has_events else restore
 
 
-def explain_restore(topic: Topic, source: TableSettings, restore: Restore) -> list[Hazard]:
+def explain_restore(topic: TopicContext, source: TableSettings, restore: Restore) -> list[Hazard]:
     """Return a hazard if a RESTORE would leave loads in effect that it took back."""
     texts = _describe_remaining(topic, source, restore)
     return [Hazard(text, kind=RESTORED_SOURCE, fix="Then run again.") for text in texts]
 
 
-def _describe_remaining(topic: Topic, source: TableSettings, restore: Restore) -> list[str]:
+def _describe_remaining(topic: TopicContext, source: TableSettings, restore: Restore) -> list[str]:
     if restore.target is None:
         return [describe_unknown_target(topic.name, source, restore)]
     appends = Appends(topic.log)
@@ -130,5 +130,5 @@ def _describe_remaining(topic: Topic, source: TableSettings, restore: Restore) -
         restore,
         loaded=list_loaded_versions(appends, source),
         first_read=find_first_read(appends, source),
-        is_adopted=Takeover.parse(topic._context.properties) is not None,
+        is_adopted=Takeover.parse(topic.properties) is not None,
     )

@@ -29,7 +29,7 @@ from lakelog.storage.change_feed import Changes
 if TYPE_CHECKING:
     from pyspark.sql import DataFrame
 
-    from lakelog.api.topic import Topic
+    from lakelog.api.binding.context import TopicContext
 
 
 class KeptOut(NamedTuple):
@@ -39,7 +39,7 @@ class KeptOut(NamedTuple):
     warnings: list[str]
 
 
-def list_reverted_versions(topic: Topic, source: TableSettings, inherited: Skipped) -> KeptOut:
+def list_reverted_versions(topic: TopicContext, source: TableSettings, inherited: Skipped) -> KeptOut:
     """Find the table's first id and the number of each reverted version that a replacement can keep out, by name."""
     appends = Appends(topic.log)
     first_read = find_first_read(appends, source)
@@ -81,7 +81,7 @@ def select_separable(
     return KeptOut({}, warnings)
 
 
-def _require_separable(topic: Topic, source: TableSettings, position: TablePosition) -> None:
+def _require_separable(topic: TopicContext, source: TableSettings, position: TablePosition) -> None:
     """Read what the replacement will need, and raise an error that says what is missing."""
     spark = topic.spark
     if source.has_events:
@@ -106,7 +106,7 @@ def _require_separable(topic: Topic, source: TableSettings, position: TablePosit
 
 
 def drop_reverted_events(
-    topic: Topic, source: TableSettings, position: TablePosition, rows: DataFrame, version: int | None = None
+    topic: TopicContext, source: TableSettings, position: TablePosition, rows: DataFrame, version: int | None = None
 ) -> DataFrame:
     """Subtract the events of the skipped versions from all rows of a table of events, at ``version`` or as it is now.
 
@@ -120,7 +120,7 @@ def drop_reverted_events(
 
 
 def _read_reverted_events(
-    topic: Topic, source: TableSettings, position: TablePosition, table: DataFrame, last: int | None = None
+    topic: TopicContext, source: TableSettings, position: TablePosition, table: DataFrame, last: int | None = None
 ) -> DataFrame:
     """Return the rows that the skipped versions added, except those that may have been removed and delivered again."""
     first = min(position.skipped)
@@ -144,7 +144,7 @@ def _read_reverted_events(
 
 
 def read_new_events(
-    topic: Topic, source: TableSettings, position: TablePosition, versions: Collection[int], table: DataFrame
+    topic: TopicContext, source: TableSettings, position: TablePosition, versions: Collection[int], table: DataFrame
 ) -> DataFrame:
     """Return the rows that were new in some of the position's commits, with the columns of ``table``."""
     appends = {version for version in versions if position.commits[version].kind is Kind.APPEND}
@@ -155,7 +155,7 @@ def read_new_events(
 
 
 def _read_added_files(
-    topic: Topic, source: TableSettings, position: TablePosition, versions: Collection[int], table: DataFrame
+    topic: TopicContext, source: TableSettings, position: TablePosition, versions: Collection[int], table: DataFrame
 ) -> DataFrame:
     with contextlib.ExitStack() as settings:
         rows = read_appends(topic.spark, source.ref, position, sorted(versions), settings)

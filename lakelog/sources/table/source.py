@@ -33,7 +33,7 @@ from lakelog.storage.location import resolve_local_path
 if TYPE_CHECKING:
     from pyspark.sql import SparkSession
 
-    from lakelog.api.topic import Topic
+    from lakelog.api.binding.context import TopicContext
     from lakelog.comparison.differences import Differences
     from lakelog.sources.replay import Replay
     from lakelog.sources.sample import Sampler
@@ -69,23 +69,23 @@ class TableSource(TableSettings):
         is_new = "removed_rows" in given or "removed_rows" not in kept
         return guesses.record_origin(self, guesses.CONFIRMED) if is_new and self.removed_rows else {}
 
-    def explain_differences(self, topic: Topic, differences: Differences) -> list[str]:
+    def explain_differences(self, topic: TopicContext, differences: Differences) -> list[str]:
         """Name ``removed_rows`` if the differing keys have left the table."""
         from lakelog.sources.table.old_job import explain_removed_keys
 
         return explain_removed_keys(topic, self, differences.table, differences.rows)
 
-    def open_replay(self, topic: Topic) -> Replay:
+    def open_replay(self, topic: TopicContext) -> Replay:
         """Return the table's versions."""
         from lakelog.sources.table.replay import TableReplay
 
         return TableReplay(topic, self)
 
-    def check(self, topic: Topic) -> None:
+    def check(self, topic: TopicContext) -> None:
         """Check that the table exists and that its history reaches back to the read position."""
         find_position(topic, self)
 
-    def find_backlog(self, topic: Topic) -> Backlog | None:
+    def find_backlog(self, topic: TopicContext) -> Backlog | None:
         """Count the later versions that changed rows, if the table is local and was loaded before."""
         table = self._open_locally(topic.log.spark)
         last = None if table is None else read_last_entry(topic, self)
@@ -104,7 +104,7 @@ class TableSource(TableSettings):
         version = tables.read_latest_version(start_spark(), self.ref) if table is None else table.version
         return replace(self, pinned=version)
 
-    def find_remainder(self, topic: Topic) -> Remainder:
+    def find_remainder(self, topic: TopicContext) -> Remainder:
         """Find what a first load would read."""
         from lakelog.sources.table.remainder import find_table_remainder
 
@@ -139,7 +139,7 @@ class TableSource(TableSettings):
             return None
         return Table(self.ref)
 
-    def append(self, topic: Topic, on_progress: ProgressCallback = ignore_progress) -> Taken:
+    def append(self, topic: TopicContext, on_progress: ProgressCallback = ignore_progress) -> Taken:
         """Append the new versions."""
         from lakelog.sources.table.loading import ingest
 

@@ -9,6 +9,7 @@ from pathlib import Path
 import pytest
 
 from lakelog import InvalidConfig, InvalidRequest, Lake
+from lakelog.api.binding.access import get_context
 from lakelog.model.spark_functions import F
 from tests.ingest.transforms.shop import Orders, read_table, succeed, write
 from tests.job.catalogs import create_schema
@@ -143,7 +144,7 @@ def test_trial_of_a_compacted_table_over_spark_connect(spark, tmp_path, monkeypa
         options = {"key_columns": "id", "order_by": "rev", "delete_when": "none", "transform": "silver:clean"}
         options |= {"source": f"{schema}.events", "transform_args": {"country": "secret", "limit": 5}}
         config = lake.adopt("orders", f"{schema}.production", trial=True, **options).configuration
-        assert "secret" not in json.dumps(dict(lake.topic("orders")._context.properties))
+        assert "secret" not in json.dumps(dict(get_context(lake.topic("orders")).properties))
 
         # The table has always lacked the country, so only the price is new.
         write("labels.py", LABELS.replace("old", "new"))

@@ -8,6 +8,7 @@ import pytest
 
 from lakelog import Damaged
 from lakelog.adoption.switch import switch
+from lakelog.api.binding.access import get_context
 from lakelog.model.names import TableRef
 from lakelog.publishing.adoption import examine
 from lakelog.storage import own_session
@@ -115,7 +116,7 @@ def switch_and_go_back(episode):
     spark.read.format("delta").load(episode.topic.status().published.table).write.format("delta").save(table.path)
     with own_session.run_operation(spark):
         existing = examine(episode.topic.spark, table, ["id"], [])
-        switched = switch(episode.topic, existing, load=lambda: None, confirm=pytest.fail)
+        switched = switch(get_context(episode.topic), existing, load=lambda: None, confirm=pytest.fail)
     assert (switched.corrected, switched.kept, switched.applied) == (0, 0, 0)
     publish(episode)
     episode.topic.configure({"publish.table": True})

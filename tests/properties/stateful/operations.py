@@ -17,6 +17,7 @@ import pytest
 from deltalake import DeltaTable
 from pyspark.sql.types import LongType
 
+from lakelog.api.binding.access import get_context
 from lakelog.api.operations.appending.sync import restrict_to_listed_keys, sync_rows
 from lakelog.api.operations.recovery.restore import LOG_NOT_RETURNED
 from lakelog.errors import Damaged, ExpectedOffsetMismatch, InvalidRequest, LogIncomplete, OffsetOutOfRange, Refused
@@ -138,7 +139,7 @@ def overwrite_dump(episode):
     (directory / "all.ndjson").write_text("".join(f"{json.dumps(record)}\n" for record in encode(dump)))
     source = DirectorySource(str(directory), sync=True)
     with _within_run(episode):
-        assert [append_new_files(episode.topic, source).files for _ in range(2)] == [1, 0]
+        assert [append_new_files(get_context(episode.topic), source).files for _ in range(2)] == [1, 0]
     _follow_dump(episode, episode.model.compare_dump(dump, episode.clock())[1])
 
 
@@ -153,7 +154,7 @@ def sync_listed_keys(episode):
         f"key STRUCT<id INT>, value STRUCT<{episode.ddl}>, tombstone BOOLEAN",
     )
     with _within_run(episode):
-        sync_rows(episode.topic._context, frame, RowMapping(), narrow=restrict_to_listed_keys)
+        sync_rows(get_context(episode.topic), frame, RowMapping(), narrow=restrict_to_listed_keys)
     _follow_sync(
         episode,
         [message for message in model.compare_dump(rows, episode.clock(), is_whole=False)[1] if message.key in keys],
@@ -168,7 +169,9 @@ def resync(episode):
     places = [(record.partition, record.offset) for record in records]
     episode.note(f"{places}")
     with _within_run(episode):
-        _delete_rows(episode.topic, episode.lake.spark.createDataFrame(places, "partition INT, offset BIGINT"))
+        _delete_rows(
+            get_context(episode.topic), episode.lake.spark.createDataFrame(places, "partition INT, offset BIGINT")
+        )
     keys = {key for key, record in model.find_live(model.timeline).items() if record in records}
     _follow_sync(episode, [message for message in model.compare_dump([], episode.clock())[1] if message.key in keys])
 
@@ -191,7 +194,7 @@ def load_files(episode):
     copy = directory / f"{original.name}.gz"
     copy.write_bytes(gzip.compress(original.read_bytes(), mtime=0))
     with _within_run(episode):
-        append_new_files(episode.topic, DirectorySource(str(directory)))
+        append_new_files(get_context(episode.topic), DirectorySource(str(directory)))
     copy.unlink()
 
 
@@ -497,13 +500,13 @@ def reload_file(episode):
     file.parent.mkdir(parents=True)
     file.write_text("".join(f"{json.dumps(record)}\n" for record in encode(list(messages.values()))))
     source = DirectorySource(str(file.parent), sync=False)
-    append_new_files(episode.topic, source)
+    append_new_files(get_context(episode.topic), source)
     records = [model.append(message, episode.clock()) for message in messages.values()]
     _append(episode, episode.draw_batch(), None, native=not episode.widened)
     expected = {key: record.value for key, record in model.find_live(model.timeline).items()}
     episode.topic.revert(file, reload=True, publish=False)
     model.revert(records)
-    assert append_new_files(episode.topic, source).files == 1
+    assert append_new_files(get_context(episode.topic), source).files == 1
     for row in read_new_records(episode):
         model.append(messages[row["key"]["id"]], episode.clock())
     assert {key: record.value for key, record in model.find_live(model.timeline).items()} == expected
@@ -523,7 +526,7 @@ def load_transformed_files(episode):
     transform = Transform(
         lambda rows: rows.repartition(2).withColumn("id", rows["id"] - 1000), input_types={"id": "INT", **episode.types}
     )
-    append_new_files(episode.topic, DirectorySource(str(directory), sync=False, transform=transform))
+    append_new_files(get_context(episode.topic), DirectorySource(str(directory), sync=False, transform=transform))
     keys = [row["key"]["id"] for row in read_new_records(episode)]
     assert_same("the set of transformed keys", keys, list(messages))
     for key in keys:
@@ -663,7 +666,9 @@ def rebuild(episode):
     """Convert a column under the topic's own name, as a replica does. Named snapshots prevent it."""
     model, topic, name = episode.model, episode.topic, episode.random.choice(["qty", "rev"])
     episode.note(name)
-    convert = functools.partial(rebuild_topic, topic, {}, {name: LongType()}, "Its type changed", "[section]")
+    convert = functools.partial(
+        rebuild_topic, get_context(topic), {}, {name: LongType()}, "Its type changed", "[section]"
+    )
     if named := [snapshot for snapshot in model.snapshots if "@" not in snapshot]:
         with pytest.raises(InvalidRequest, match="would lose its snapshot"):
             convert()
@@ -765,7 +770,7 @@ def _take_over_folder(episode, live):
     directory.mkdir(parents=True)
     applied = [Message(key, model.fill({"rev": episode.step // 4})) for key in episode.keys]
     (directory / "1.ndjson").write_text("".join(f"{json.dumps(record)}\n" for record in encode(applied)))
-    take_over(episode.topic, [DirectorySource(str(directory), starting_after="1.ndjson")])
+    take_over(get_context(episode.topic), [DirectorySource(str(directory), starting_after="1.ndjson")])
     deleted = {message.key: message for message in applied if message.key not in live and model.strategy == "column"}
     keys = [row["key"]["id"] for row in read_new_records(episode)]
     assert_same("the set of deleted keys", keys, list(deleted))

@@ -9,6 +9,7 @@ import re
 import pytest
 
 from lakelog import InvalidRequest, Lake
+from lakelog.api.binding.access import get_context
 from lakelog.sources.append import append_from
 from lakelog.sources.files import loading
 from lakelog.sources.kafka.source import KafkaSource
@@ -99,7 +100,7 @@ def create_topic(lake, name="t"):
 
 
 def load(topic, source):
-    append_from(topic, [source])
+    append_from(get_context(topic), [source])
     version = topic.merge().version
     topic.publish()
     return version

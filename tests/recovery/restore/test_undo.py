@@ -9,6 +9,7 @@ from pathlib import Path
 import pytest
 
 from lakelog import Lake
+from lakelog.api.binding.access import get_context
 from lakelog.errors import Damaged, InvalidRequest, NotFound
 from lakelog.job import entry
 from lakelog.recovery.restore import restore
@@ -165,12 +166,12 @@ def test_the_advice_keeps_a_version_of_a_delta_source_out(lake, tmp_path):
     versions = []
     for key in ("a", "bad", "c"):
         lake.spark.sql(f"SELECT '{key}' AS key, '1' AS value").write.format("delta").mode("append").save(source.table)
-        append_from(topic, [source])
+        append_from(get_context(topic), [source])
         versions.append(topic.merge().version)
     restored = topic.restore(versions[0])
     assert (names(restored.reloading), restored.lost) == (["version 1", "version 2"], [])
     follow(lake, *restored.keep_out)
-    assert append_from(topic, [source])[0].records == 0
+    assert append_from(get_context(topic), [source])[0].records == 0
     assert (read_live(topic), topic.verify().problems) == ({"a": "1", "c": "1"}, [])
 
 
@@ -236,7 +237,7 @@ def test_a_file_stays_revertible_after_a_restore_to_before_a_compaction(lake, tm
     versions = []
     for day in (1, 2, 3):
         (inbox / f"d{day}.csv").write_text(f"key,value\na,{day}\n")
-        append_from(topic, [DirectorySource(str(inbox))])
+        append_from(get_context(topic), [DirectorySource(str(inbox))])
         versions.append(topic.merge().version)
     topic.roll()
     assert topic.clean(force=True).records == 2
@@ -292,7 +293,7 @@ def test_a_snapshot_replaces_a_lost_latest_table_and_the_advice_requeues_an_arch
     inbox.mkdir()
     (inbox / "d1.csv").write_text("key,value\nbad,1\n")
     (inbox / "d2.csv").write_text("key,value\nb,1\n")
-    append_from(topic, [DirectorySource(str(inbox))])
+    append_from(get_context(topic), [DirectorySource(str(inbox))])
     topic.merge()
     topic.publish()
     (inbox / "d2.csv").unlink()
@@ -301,7 +302,7 @@ def test_a_snapshot_replaces_a_lost_latest_table_and_the_advice_requeues_an_arch
     (restored,) = lake.restore("good")
     assert (read_published(topic), restored.undo) == ([("a", "1")], None)
     follow(lake, *restored.keep_out, *restored.bring_back)
-    append_from(topic, [DirectorySource(str(inbox))])
+    append_from(get_context(topic), [DirectorySource(str(inbox))])
     topic.merge()
     topic.publish()
     assert (read_published(topic), topic.verify().problems) == ([("a", "1"), ("b", "1")], [])

@@ -5,6 +5,7 @@ from __future__ import annotations
 import pytest
 
 from lakelog import InvalidRequest, Refused
+from lakelog.api.binding.access import get_context
 from lakelog.log.loads import Appends
 from lakelog.recovery.revert import correction
 from lakelog.recovery.revert.places import LoadOrder
@@ -31,17 +32,17 @@ def test_corrected_files_of_a_source_keep_later_updates_deletes_and_their_own_or
     write(tmp_path / "in" / "01.csv", "1,bad,0", "2,bad,0", "3,bad,0", "4,bad,0")
     write(tmp_path / "in" / "02.csv", "4,bad,0")
     write(tmp_path / "in" / "03.csv", "1,good,25")
-    source.append(topic)
+    source.append(get_context(topic))
     append(topic, "deleted", [-2])
     topic.append([{"id": 3, "rev": 7}], partial=True)
     topic.revert("01.csv", "02.csv")
 
     write(tmp_path / "in" / "01.csv", "1,fixed,10", "2,fixed,10", "3,fixed,10", "4,fixed,10", "5,fixed,10")
     write(tmp_path / "in" / "02.csv", "4,fixed,20", "1,fixed,20")
-    loaded = source.append(topic)
+    loaded = source.append(get_context(topic))
     assert read_fresh(topic) == {1: ("good", 25), 3: ("fixed", 7), 4: ("fixed", 20), 5: ("fixed", 10)}
     assert [(batch.records, batch.warnings) for batch in loaded.batches] == [(3, {SKIPPED: 2}), (1, {SKIPPED: 1})]
-    assert source.append(topic).files == 0
+    assert source.append(get_context(topic)).files == 0
 
 
 @pytest.mark.long
@@ -77,17 +78,17 @@ def test_a_corrected_file_does_not_bring_back_a_key_whose_later_delete_has_expir
 def test_a_corrected_file_is_refused_if_a_copy_has_lost_its_place(lake, tmp_path):
     topic, source = create(lake), DirectorySource(str(tmp_path / "in"))
     write(tmp_path / "in" / "01.csv", "1,bad,1")
-    source.append(topic)
+    source.append(get_context(topic))
     append(topic, "good", [1])
     topic.revert("01.csv")
     with pytest.warns(UserWarning, match="quarantined"):
         copy = lake.copy_topic("t", "copy")
     write(tmp_path / "in" / "01.csv", "1,fixed,1", "2,fixed,1")
     with pytest.raises(Refused, match="whether 1 record would replace later changes"):
-        source.append(copy)
+        source.append(get_context(copy))
     (tmp_path / "in" / "01.csv").unlink()
     write(tmp_path / "in" / "01-rest.csv", "2,fixed,1")
-    source.append(copy)
+    source.append(get_context(copy))
     assert read_fresh(copy) == {1: ("good", 1), 2: ("fixed", 1)}
 
 
@@ -97,11 +98,11 @@ def test_a_later_dump_that_changed_nothing_is_noticed_by_the_revert_and_the_corr
     append(topic, "first", [1])
     write(tmp_path / "in" / "01.csv", "1,second,1")
     write(tmp_path / "in" / "02.csv", "1,second,1")
-    assert [batch.records for batch in source.append(topic).batches] == [1, 0]
+    assert [batch.records for batch in source.append(get_context(topic)).batches] == [1, 0]
     topic.merge()
     assert (topic.revert("01.csv").kept, read_fresh(topic)) == (1, {1: ("second", 1)})
     write(tmp_path / "in" / "01.csv", "1,fixed,1", "2,fixed,1")
-    (batch,) = source.append(topic).batches
+    (batch,) = source.append(get_context(topic)).batches
     assert (batch.records, batch.warnings) == (0, {SKIPPED: 2})
 
 
@@ -176,15 +177,15 @@ def test_a_file_that_was_reverted_before_a_restore_replaces_only_the_restored_ro
     append(topic, "first", [1, 2])
     good = topic.merge().version
     write(tmp_path / "in" / "01.csv", "1,bad,1")
-    source.append(topic)
+    source.append(get_context(topic))
     topic.revert("01.csv")
     topic.restore(good)
     append(topic, "later", [2])
     write(tmp_path / "in" / "01.csv", "1,fixed,1", "2,fixed,1")
     with pytest.raises(Refused, match="whether 1 record would replace later changes"):
-        source.append(topic)
+        source.append(get_context(topic))
     write(tmp_path / "in" / "01.csv", "1,fixed,1")
-    source.append(topic)
+    source.append(get_context(topic))
     assert read_fresh(topic) == {1: ("fixed", 1), 2: ("later", 1)}
 
 
@@ -209,13 +210,13 @@ def test_a_late_file_is_a_hazard_if_truncation_has_removed_the_newer_one(lake, t
     topic, changed, neighbor, elsewhere = create_partitioned(lake)
     source = DirectorySource(str(tmp_path / "in"), file_order="name")
     write(tmp_path / "in" / "02.csv", f"{changed},newer,1", f"{elsewhere if is_partly_left else neighbor},newer,1")
-    source.append(topic)
+    source.append(get_context(topic))
     append(topic, "last", [neighbor])
     truncate(topic)
     before = read_fresh(topic)
     write(tmp_path / "in" / "01.csv", f"{changed},late,1")
     with pytest.raises(InvalidRequest, match="The log no longer has those loads"):
-        source.append(topic)
+        source.append(get_context(topic))
     assert read_fresh(topic) == before
 
 
@@ -224,17 +225,17 @@ def test_a_late_file_is_a_hazard_if_truncation_has_removed_a_later_load_from_ano
     topic, changed, neighbor, elsewhere = create_partitioned(lake)
     source = DirectorySource(str(tmp_path / "in"), file_order="name")
     write(tmp_path / "in" / "02.csv", f"{elsewhere},newer,1")
-    source.append(topic)
+    source.append(get_context(topic))
     append(topic, "good", [changed])
     append(topic, "last", [neighbor])
     truncate(topic)
     before = read_fresh(topic)
     write(tmp_path / "in" / "01.csv", f"{changed},late,1", f"{elsewhere},late,1")
     with pytest.raises(InvalidRequest, match="The log no longer has those loads"):
-        source.append(topic)
+        source.append(get_context(topic))
     # The log still shows that both of these keys changed later.
     write(tmp_path / "in" / "01.csv", f"{neighbor},late,1", f"{elsewhere},late,1")
-    source.append(topic)
+    source.append(get_context(topic))
     assert read_fresh(topic) == before
 
 

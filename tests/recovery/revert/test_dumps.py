@@ -7,6 +7,7 @@ import json
 import pytest
 
 from lakelog import InvalidRequest, LogIncomplete
+from lakelog.api.binding.access import get_context
 from lakelog.log import bronze
 from lakelog.recovery.revert import steps
 from lakelog.sources.files.directory import DirectorySource
@@ -55,7 +56,7 @@ def test_an_identical_dump_in_parts_counts_although_its_files_are_gone(lake, tmp
         for part, number in enumerate(rows):
             write(folder / f"part-0000{part}.csv", {number: rows[number]})
         (folder / "_SUCCESS").touch()
-    taken = DirectorySource(str(tmp_path / "in"), sync=True, recursive=True).append(topic)
+    taken = DirectorySource(str(tmp_path / "in"), sync=True, recursive=True).append(get_context(topic))
     assert [batch.records for batch in taken.batches] == [3, 4, 0]
     (tmp_path / "in").rename(tmp_path / "archive")
     topic.merge()
@@ -104,7 +105,7 @@ def test_a_confirmed_sync_is_reverted_with_its_repeat_but_not_with_another_file(
     topic = create(lake, ANY_DELETES)
     append(topic, "first", [1, 2])
     topic.sync(write(tmp_path / "in" / "2.csv", BAD))
-    assert DirectorySource(str(tmp_path / "in"), sync=True).append(topic).records == 0
+    assert DirectorySource(str(tmp_path / "in"), sync=True).append(get_context(topic)).records == 0
     topic.sync(write(tmp_path / "3.csv", BAD))
     topic.merge()
     assert (topic.revert("2.csv").dumps, read(topic)) == ([str(tmp_path / "3.csv")], BAD)
@@ -186,12 +187,12 @@ def test_one_part_keeps_its_whole_dump_out_after_a_restore(lake, tmp_path):
         for part, number in enumerate(rows):
             write(folder / f"part-0000{part}.csv", {number: rows[number]})
         (folder / "_SUCCESS").touch()
-    source.append(topic)
+    source.append(get_context(topic))
     topic.restore(0)
     with pytest.raises(InvalidRequest, match="matches several files that a restore removed"):
         topic.revert("part-00000.csv")
     assert len(topic.revert("2024-01-02/part-00000.csv").files) == 3
-    source.append(topic)
+    source.append(get_context(topic))
     topic.merge()
     assert read(topic) == FIRST
 

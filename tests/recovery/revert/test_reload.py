@@ -10,6 +10,7 @@ import pytest
 from pyarrow import parquet
 
 from lakelog import InvalidRequest, Lake
+from lakelog.api.binding.access import get_context
 from lakelog.job import entry
 from lakelog.sources.files.directory import DirectorySource
 from tests.platforms.connect_server import connect_to
@@ -31,10 +32,10 @@ def test_a_reverted_file_is_named_and_reloaded_in_its_place(lake, tmp_path):
     source = DirectorySource(str(tmp_path / "in"))
     write(tmp_path / "in" / "d1.csv", "id,v,rev", "1,first,1", "2,first,1")
     write(tmp_path / "in" / "d2.csv", "id,v,rev", "2,second,")
-    source.append(topic)
+    source.append(get_context(topic))
     topic.revert("d1.csv")
     hint = "reverted; to load it again, call lake.topic('t').revert('d1.csv', reload=True)"
-    assert source.append(topic).skipped == {"d1.csv": hint}
+    assert source.append(get_context(topic)).skipped == {"d1.csv": hint}
 
     # Only the reverted file had values in rev.
     direct = without_spark(topic).append(pyarrow.table({"id": [3], "v": ["third"]}))
@@ -44,7 +45,7 @@ def test_a_reverted_file_is_named_and_reloaded_in_its_place(lake, tmp_path):
         topic.revert(direct, reload=True)
 
     assert topic.revert("d1.csv", reload=True).reloads == ["d1.csv"]
-    assert [source.append(topic).files for _ in range(2)] == [1, 0]
+    assert [source.append(get_context(topic)).files for _ in range(2)] == [1, 0]
     assert read_fresh(topic) == {1: "first", 2: "second", 3: "third"}
 
 
@@ -78,7 +79,7 @@ def test_the_printed_command_and_the_job_reload_with_a_corrected_mapping(lake, t
     topic = create(lake)
     append(topic, "first", [1])
     write(tmp_path / "in" / "d1.csv", "id,v,rev", "1,second,1")
-    DirectorySource(str(tmp_path / "in")).append(topic)
+    DirectorySource(str(tmp_path / "in")).append(get_context(topic))
     assert entry.run("revert", ["--root", lake.root, "--topic", "t", "--load", "d1.csv", "--reload"]) == 0
     assert json.loads(capsys.readouterr().out)["reloads"] == ["d1.csv"]
     assert not topic.revert("d1.csv").repeated, "it takes the reload back"
@@ -101,10 +102,10 @@ def test_dumps_are_reverted_and_reloaded_over_connect_in_a_catalog(spark, tmp_pa
             source = DirectorySource(str(tmp_path / "in"), sync=True)
             write(tmp_path / "in" / "d1.csv", "id,v,rev", "1,bad,1", "2,same,1")
             write(tmp_path / "in" / "d2.csv", "id,v,rev", "1,good,1", "2,same,1")
-            source.append(topic)
+            source.append(get_context(topic))
             topic.merge()
             assert topic.revert("d1.csv", reload=True).kept == 1
-            assert source.append(topic).files == 1
+            assert source.append(get_context(topic)).files == 1
             assert dict(topic.latest(fresh=True).select("id", "v").collect()) == {1: "good", 2: "same"}
     finally:
         spark.sql("DROP SCHEMA reloaded CASCADE")
@@ -118,9 +119,9 @@ def test_a_file_that_a_restore_removed_is_reloaded_before_a_later_one(lake, tmp_
     good = topic.merge().version
     write(tmp_path / "in" / "d2.csv", "id,v,rev", "1,second,1", "2,second,1")
     write(tmp_path / "in" / "d3.csv", "id,v,rev", "2,third,1")
-    source.append(topic)
+    source.append(get_context(topic))
     topic.restore(good)
     topic.revert("d2.csv")
-    assert list(source.append(topic).skipped) == ["d2.csv"]
+    assert list(source.append(get_context(topic)).skipped) == ["d2.csv"]
     topic.revert("d2.csv", reload=True)
-    assert (source.append(topic).files, read_fresh(topic)) == (1, {1: "second", 2: "third"})
+    assert (source.append(get_context(topic)).files, read_fresh(topic)) == (1, {1: "second", 2: "third"})

@@ -7,6 +7,7 @@ import json
 import pytest
 
 from lakelog import InvalidRequest
+from lakelog.api.binding.access import get_context
 from lakelog.job.entry import run
 from lakelog.sources.append import append_from
 from lakelog.sources.files.directory import DirectorySource
@@ -26,7 +27,7 @@ def test_one_file_of_a_nightly_run_is_reverted_and_corrected(lake, tmp_path, cli
     topic, source = create(lake, {"publish.table": str(tmp_path / "flat")}, partitions=2), tmp_path / "in"
     for name, v, ids in (("1.csv", "first", range(1, 7)), ("2.csv", "bad", range(1, 9)), ("3.csv", "good", [2])):
         write(source / name, v, ids)
-    append_from(topic, [DirectorySource(str(source))])
+    append_from(get_context(topic), [DirectorySource(str(source))])
     (tmp_path / "lakelog.toml").write_text(f'root = "{lake.root}"\n[topics.t]\nsources = ["./in"]\n')
     nightly = ["run", "t", "--json", "--config", str(tmp_path / "lakelog.toml")]
     # The command's clock is years ahead of the append, so the segment is old enough to clean.
@@ -45,9 +46,9 @@ def test_one_file_of_a_nightly_run_is_reverted_and_corrected(lake, tmp_path, cli
         row["id"]: row["v"] for row in lake.spark.read.format("delta").load(str(tmp_path / "flat")).collect()
     } == expected
 
-    assert append_from(topic, [DirectorySource(str(source))])[0].files == 0
+    assert append_from(get_context(topic), [DirectorySource(str(source))])[0].files == 0
     write(source / "2.csv", "fixed", [1])
-    assert [append_from(topic, [DirectorySource(str(source))])[0].files for _ in range(2)] == [1, 0]
+    assert [append_from(get_context(topic), [DirectorySource(str(source))])[0].files for _ in range(2)] == [1, 0]
     assert {row["id"]: row["v"] for row in topic.latest(fresh=True).collect()} == {**expected, 1: "fixed"}
 
 
@@ -75,20 +76,23 @@ def test_a_bad_version_of_a_delta_source_is_not_loaded_again(lake, tmp_path):
         rows.write.format("delta").mode("append").save(path)
 
     commit("first", 1)
-    append_from(topic, [TableSource(path)])
+    append_from(get_context(topic), [TableSource(path)])
     before = topic.merge().version
     commit("bad", 1)
     commit("good", 2)
-    append_from(topic, [TableSource(path)])
+    append_from(get_context(topic), [TableSource(path)])
     topic.merge()
     loads = topic.loads()
     assert [load.position for load in loads] == ["versions 1 to 2", "version 0"]
     topic.revert("table@v1")
-    assert append_from(topic, [TableSource(path)])[0].records == 0
+    assert append_from(get_context(topic), [TableSource(path)])[0].records == 0
     assert read(topic) == {1: "first", 2: "good"}
 
     # A restore rewinds the source, but not to below its starting version.
     topic.resume(accept=topic.restore(before).accept)
-    assert [append_from(topic, [TableSource(path, starting_version=2)])[0].records for _ in range(2)] == [1, 0]
+    assert [append_from(get_context(topic), [TableSource(path, starting_version=2)])[0].records for _ in range(2)] == [
+        1,
+        0,
+    ]
     topic.merge()
     assert read(topic) == {1: "first", 2: "good"}

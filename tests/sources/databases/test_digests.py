@@ -3,6 +3,7 @@
 import pytest
 
 from lakelog import Lake
+from lakelog.api.binding.access import get_context
 from lakelog.model.names import quote_identifier
 from lakelog.sources.jdbc import digests, loading, survey
 from lakelog.sources.jdbc.reading import JdbcTableReader
@@ -77,11 +78,11 @@ def test_both_sides_hash_alike_and_every_column_counts(kind, spark, here):
         reader = JdbcTableReader(spark, source)
         value = ", ".join(f"{quote_identifier(column.name)} {column.type.ddl}" for column in reader.columns[1:])
         topic = Lake(spark, "./lake").create_topic("t", key="id INT", value=value)
-        source.append(topic)
-        assert digests.find_differing(topic, reader, digests.ALL_KEYS) == digests.NO_KEYS
+        source.append(get_context(topic))
+        assert digests.find_differing(get_context(topic), reader, digests.ALL_KEYS) == digests.NO_KEYS
 
         server.execute("".join(f"UPDATE t SET c{n} = NULL WHERE id = {key};" for n, key in enumerate(keys[1:])))
-        scope = digests.find_differing(topic, reader, digests.ALL_KEYS, 1)
+        scope = digests.find_differing(get_context(topic), reader, digests.ALL_KEYS, 1)
         assert [*map(int, server.execute(f"SELECT id FROM t WHERE {scope.source} ORDER BY 1").split())] == keys[1:]
 
 

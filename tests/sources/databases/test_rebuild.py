@@ -8,6 +8,7 @@ import pytest
 from deltalake import DeltaTable
 
 from lakelog import Lake
+from lakelog.api.binding.access import get_context
 from lakelog.api.operations.topics import copying
 from lakelog.errors import Conflict, InvalidRecords, InvalidRequest
 from lakelog.maintenance import delete
@@ -133,18 +134,20 @@ def test_a_declared_topic_is_told_what_changed(postgres, spark, here):
     topic = Lake(spark, "./lake").create_topic("t", key="id INT", value="n INT, body STRING")
     settings = {"jdbc": postgres.url, "table": "t", "user": "reader", "password": "env:DB_PASSWORD"}
     source = parse_source(settings, "s", ".")
-    source.append(topic)
+    source.append(get_context(topic))
 
     postgres.execute("INSERT INTO t VALUES (3, 1, repeat('z', 1500000))")
     with pytest.raises(InvalidRecords, match=r'largest row of public.t has the key \{"id":3\}.*max.message.bytes'):
-        source.append(topic)
+        source.append(get_context(topic))
     postgres.execute("DELETE FROM t WHERE id = 3; ALTER TABLE t ALTER n TYPE numeric(4, 1); UPDATE t SET n = 2.5")
     with pytest.raises(InvalidRecords, match=r"In public.t, n changed from INT to DECIMAL\(4,1\). Convert the topic"):
-        source.append(topic)
+        source.append(get_context(topic))
     postgres.execute("UPDATE t SET n = 2; ALTER TABLE t RENAME id TO t_id")
     with pytest.raises(InvalidRequest, match='set rename_columns = {"t_id" = "id"}'):
-        source.append(topic)
-    assert parse_source({**settings, "rename_columns": {"t_id": "id"}}, "s", ".").append(topic).records == 1
+        source.append(get_context(topic))
+    assert (
+        parse_source({**settings, "rename_columns": {"t_id": "id"}}, "s", ".").append(get_context(topic)).records == 1
+    )
 
 
 def test_hidden_rows_are_not_deleted_and_a_truncated_table_is_read_whole(postgres, cli, here):
@@ -201,7 +204,7 @@ def test_a_rebuild_that_keeps_failing_stops_only_its_topic(postgres, spark, cli,
     monkeypatch.setattr(rebuild, "list_interrupted", lambda lake: ["t_rebuild_0123456789ab"])
     monkeypatch.setattr(rebuild, "_finish", fail)
 
-    prepared, (plan,) = prepare_databases(settings, Engines.of(Lake(spark, "./lake")))
+    prepared, (plan,) = prepare_databases(settings, Engines.of(get_context(Lake(spark, "./lake"))))
     assert list(prepared.sources) == ["other"]
     assert plan.error.exit_code == 75
     assert "The store is busy" in plan.build_report().skipped["public.t"]
@@ -211,7 +214,7 @@ def test_a_rebuild_that_keeps_failing_stops_only_its_topic(postgres, spark, cli,
 def test_a_renamed_key_does_not_conflict_with_key_columns(postgres, spark, here):
     def prepare(key):
         settings = configure(postgres, here, f'key_columns = ["{key}"]')
-        prepared, (plan,) = prepare_databases(settings, Engines.of(Lake(spark, "./lake")))
+        prepared, (plan,) = prepare_databases(settings, Engines.of(get_context(Lake(spark, "./lake"))))
         assert isinstance(prepared.sources["t"][0], JdbcSource)
         return plan.build_report().warnings
 

@@ -7,6 +7,7 @@ import threading
 import pytest
 
 from lakelog import Lake
+from lakelog.api.binding.access import get_context
 from lakelog.api.operations.appending import sync
 from lakelog.sources.configured import parse_source
 from lakelog.storage import frames
@@ -193,7 +194,7 @@ def test_an_older_read_cannot_follow_a_newer_one(postgres, spark, here, monkeypa
     source = parse_source(
         {"jdbc": postgres.url, "table": "t", "user": "reader", "password": "env:DB_PASSWORD"}, "s", "."
     )
-    source.append(topic)
+    source.append(get_context(topic))
     postgres.execute("UPDATE t SET n = 1")
     original, overtaken = sync.sync_rows, threading.Event()
 
@@ -203,11 +204,11 @@ def test_an_older_read_cannot_follow_a_newer_one(postgres, spark, here, monkeypa
             rows = frames.checkpoint_lazily(rows)
             rows.count()
             postgres.execute("UPDATE t SET n = 2")
-            assert source.append(lake.topic("t")).records == 1
+            assert source.append(get_context(lake.topic("t"))).records == 1
         return original(context, rows, *arguments, **options)
 
     monkeypatch.setattr(sync, "sync_rows", overtake)
-    assert source.append(topic).records == 0
+    assert source.append(get_context(topic)).records == 0
     assert topic.get(1, fresh=True)["n"] == 2
 
 
@@ -217,10 +218,10 @@ def test_a_late_row_does_not_count_as_missed_by_the_cursor(postgres, spark, here
     topic = Lake(spark, "./lake").create_topic("t", key="id INT", value="at INT", order_by="at")
     login = {"jdbc": postgres.url, "user": "reader", "password": "env:DB_PASSWORD"}
     source = parse_source({**login, "table": "t", "cursor": "at", "compare_every": "0 minutes"}, "s", ".")
-    source.append(topic)
+    source.append(get_context(topic))
     postgres.execute("UPDATE t SET at = 4 WHERE id = 1; INSERT INTO t VALUES (3, 6), (4, 90001)")
 
-    assert source.append(topic).compared == {"inserted": 2, "updated": 0, "deleted": 0, "missed": 1}
+    assert source.append(get_context(topic)).compared == {"inserted": 2, "updated": 0, "deleted": 0, "missed": 1}
     assert topic.get(1, fresh=True)["at"] == 5
 
 

@@ -6,6 +6,7 @@ from decimal import Decimal
 
 import pytest
 
+from lakelog.api.binding.access import get_context
 from tests.sources.databases import schemas
 from tests.sources.databases.replicas import (
     LOGIN,
@@ -181,7 +182,7 @@ def test_parallel_reads_share_a_snapshot_or_go_on_without_it(postgres, lake, her
         return snapshot
 
     def load():
-        loading.load_table(topic, source)
+        loading.load_table(get_context(topic), source)
         return sorted(row["id"] for row in topic.latest(fresh=True).collect())
 
     export = shared_snapshot._export_snapshot

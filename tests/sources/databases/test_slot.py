@@ -7,6 +7,7 @@ from pathlib import Path
 import pytest
 
 from lakelog import Lake
+from lakelog.api.binding.access import get_context
 from lakelog.errors import LakelogWarning
 from lakelog.run.leases import lease
 from lakelog.run.leases.holder import LeaseHolder
@@ -203,7 +204,7 @@ def test_slot_waits_for_other_runs(spark, postgres, cli, here, monkeypatch):
     postgres.execute("TRUNCATE items; INSERT INTO items VALUES (2)")
     with monkeypatch.context() as patch:
         patch.setattr(LeaseHolder, "here", lambda: LeaseHolder("elsewhere", 1))
-        lease.acquire(Lake(spark, "./lake"), "items", "other-run")
+        lease.acquire(get_context(Lake(spark, "./lake")), "items", "other-run")
     held = read_slot(postgres, "confirmed_flush_lsn")
     run_all(cli, 75)
     assert read_slot(postgres, "confirmed_flush_lsn") == held

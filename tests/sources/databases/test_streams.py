@@ -13,6 +13,7 @@ import pytest
 from pyarrow import parquet
 
 from lakelog import Lake
+from lakelog.api.binding.access import get_context
 from lakelog.errors import NotReady, Refused
 from lakelog.project.settings import load
 from lakelog.run.databases import prepare_databases
@@ -126,10 +127,10 @@ def test_a_widened_log_is_read_with_spark(cli, spark, here):
     with pytest.raises(NotReady):
         native.topic("vans").loads()
 
-    engines = Engines(native, lambda: Lake(spark, "./lake"))
+    engines = Engines(get_context(native), lambda: get_context(Lake(spark, "./lake")))
     settings, _ = prepare_databases(load(config=str(here / "lakelog.toml")), engines)
     (source,) = settings.sources["vans"]
-    assert source.append(engines.start_spark().topic("vans")).records == 1
+    assert source.append(engines.start_spark().open_registered("vans")).records == 1
 
 
 def test_a_bad_file_holds_back_no_earlier_one(cli, here):

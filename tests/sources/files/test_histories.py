@@ -10,6 +10,7 @@ import tomlkit
 from deltalake import DeltaTable
 
 from lakelog import Lake, LakelogError, LakelogWarning
+from lakelog.api.binding.access import get_context
 from lakelog.ingest.staging import spark as staging
 from lakelog.sources.files.directory import DirectorySource
 from tests.cluster.commands import start_commands, write_configuration
@@ -175,13 +176,13 @@ def test_cut_upload_stops_if_its_start_cannot_be_reverted(lake, monkeypatch):
     with monkeypatch.context() as patch:
         # Early releases did not record the file of each record.
         patch.setattr(staging, "_list_files", lambda counts: ())
-        assert len(source.append(topic).batches) == 1
+        assert len(source.append(get_context(topic)).batches) == 1
     folder.write("d2.csv", b"qty,id\n2,1275\n")
     with pytest.raises(LakelogError, match="A row whose key was cut short may stay") as stopped:
-        source.append(topic)
+        source.append(get_context(topic))
     topic.resume(accept=stopped.value.details["accept"])
     with pytest.warns(LakelogWarning, match="cut short"):
-        source.append(topic)
+        source.append(get_context(topic))
     assert dict(topic.latest(fresh=True).select("id", "qty").collect()) == {5: 1, 12: 2, 1275: 2}
 
 
@@ -226,15 +227,15 @@ def test_error_pages_are_set_aside_and_their_corrections_take_their_place(lake, 
     folder.write("d2.csv.gz", ERROR_PAGE)
     folder.write("d3.parquet", ERROR_PAGE)
     folder.write("d4.csv", b"id,qty\n1,4\n")
-    taken = source.append(topic)
+    taken = source.append(get_context(topic))
     assert (taken.files, sorted(taken.skipped)) == (1, ["d1.csv", "d2.csv.gz", "d3.parquet"])
-    assert source.find_backlog(Lake(lake.root).topic("t")).items == 0
+    assert source.find_backlog(get_context(Lake(lake.root).topic("t"))).items == 0
 
     clock.tick(1000)
     folder.write("d1.csv", b"id,qty\n1,1\n2,1\n")
     folder.write("d5.csv", b"id,amount\n1,5\n")
     with pytest.raises(LakelogError, match=r'amount.*exclude = \["d5.csv"\]'):
-        source.append(topic)
+        source.append(get_context(topic))
     assert {row["id"]: row["qty"] for row in topic.latest(fresh=True).collect()} == {1: 4, 2: 1}
 
 

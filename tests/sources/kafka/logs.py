@@ -5,6 +5,7 @@ from __future__ import annotations
 from typing import Any
 
 from lakelog import Topic
+from lakelog.api.binding.access import get_context
 from lakelog.metadata.tail import read_log_end
 from lakelog.model.results import Taken
 from lakelog.sources.append import append_from
@@ -34,7 +35,7 @@ def log(topic: Topic) -> dict[tuple[int, int], tuple[Any, ...]]:
 
 
 def take(topic: Topic, source: KafkaSource) -> Taken:
-    return append_from(topic, [source])[0]
+    return append_from(get_context(topic), [source])[0]
 
 
 def ends(topic: Topic) -> dict[int, int]:

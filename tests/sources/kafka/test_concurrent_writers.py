@@ -5,6 +5,7 @@ from __future__ import annotations
 import pytest
 
 from lakelog import Lake, Refused
+from lakelog.api.binding.access import get_context
 from lakelog.log import ledger
 from lakelog.sources.append import append_from
 from lakelog.sources.kafka import loading as kafka_ingest
@@ -49,7 +50,7 @@ def test_concurrent_consumer_is_not_mistaken_for_recreated_topic(
 
     def other() -> None:
         truth.update(produce(broker, name, messages("de")))
-        append_from(lake.topic(name), [source])
+        append_from(get_context(lake.topic(name)), [source])
 
     run_before_first_call(
         monkeypatch, *((kafka_ingest, "_prepare_mirror") if mirror else (ledger, "read_entries")), other

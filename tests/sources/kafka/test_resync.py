@@ -5,6 +5,7 @@ from types import SimpleNamespace
 import pytest
 
 from lakelog import InvalidRequest, Lake, Refused
+from lakelog.api.binding.access import get_context
 from lakelog.log.ledger import LedgerEntry, SourceToken
 from lakelog.model.config import TopicConfig
 from lakelog.model.hazards import Affected
@@ -26,7 +27,9 @@ def test_keys_that_may_be_missing_for_another_reason_are_not_deleted(lake, monke
     def resync(offset, cleanup):
         missing = lake.spark.sql(f"SELECT 0 AS `partition`, {offset}L AS `offset`, named_struct('id', 'a') AS key")
         monkeypatch.setattr(kafka_resync, "_find_missing_rows", lambda *arguments: (missing, None))
-        return kafka_resync.resync(topic, source, Connection(source.bootstrap_servers, "orders"), None, cleanup)
+        return kafka_resync.resync(
+            get_context(topic), source, Connection(source.bootstrap_servers, "orders"), None, cleanup
+        )
 
     for offset, cleanup in ((0, UNKNOWN_CLEANUP), (1, Cleanup("compact", 100))):
         with pytest.raises(InvalidRequest, match="no longer has 1 key that the topic has.* For example: id=a"):
@@ -45,7 +48,9 @@ def report_missing_key(monkeypatch):
 
     def report(cleanup, accepted=()):
         topic = SimpleNamespace(name="orders", config=TopicConfig({}), accepted=accepted)
-        return kafka_resync.resync(topic, source, Connection(source.bootstrap_servers, "orders"), None, cleanup)
+        return kafka_resync.resync(
+            get_context(topic), source, Connection(source.bootstrap_servers, "orders"), None, cleanup
+        )
 
     return report
 

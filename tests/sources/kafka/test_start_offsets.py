@@ -7,6 +7,7 @@ import dataclasses
 import pytest
 
 from lakelog import InvalidRecords, Lake, Refused
+from lakelog.api.binding.access import get_context
 from lakelog.maintenance import configure
 from lakelog.metadata.tail import read_log_end
 from lakelog.sources.append import append_from
@@ -44,7 +45,7 @@ def test_data_loss_after_failed_first_run(lake: Lake, broker: Broker) -> None:
     topic = lake.create_topic("wrong", key="STRING", value="n INT")
     sources = [KafkaSource(name, broker.address, decode={"value": "json"}) for name in ("wrong", "behind")]
     with pytest.raises(InvalidRecords):
-        append_from(topic, sources)
+        append_from(get_context(topic), sources)
     for source in sources:
         truncate(broker, source.topic, {0: 1})
         with pytest.raises(Refused, match=r"offsets \[0, 1\) of partition 0 of kafka://.*were deleted") as rejected:

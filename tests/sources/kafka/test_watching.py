@@ -3,6 +3,7 @@
 import pytest
 
 from lakelog import Conflict
+from lakelog.api.binding.access import get_context
 from lakelog.sources.append import append_from
 from lakelog.sources.configured import DirectorySource
 from lakelog.sources.kafka import reader as kafka_reader
@@ -59,4 +60,4 @@ def test_outage_fails_a_second_source_without_asking_spark(stored, broker, tmp_p
     broker.kill()
     assert source.fetch_end_offsets() is None
     with pytest.raises(Conflict, match="the broker is unreachable"):
-        append_from(stored.topic("orders"), [DirectorySource(str(tmp_path)), source])
+        append_from(get_context(stored.topic("orders")), [DirectorySource(str(tmp_path)), source])

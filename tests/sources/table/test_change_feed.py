@@ -6,6 +6,7 @@ import shutil
 import pytest
 
 from lakelog import InvalidRequest, Refused
+from lakelog.api.binding.access import get_context
 from lakelog.model.mapping import RowMapping
 from lakelog.model.records import Types
 from lakelog.sources.append import append_from
@@ -23,7 +24,7 @@ def create_table(spark, path, query=ITEMS, properties=FEED):
 
 
 def replicate(topic, source, columns=("id", "item")):
-    append_from(topic, [source])
+    append_from(get_context(topic), [source])
     topic.merge()
     return sorted(map(tuple, topic.latest().select(*columns).collect()))
 
@@ -76,10 +77,10 @@ def test_key_update_overwrite_and_restore_under_column_ordering(lake, spark, tmp
     assert replicate(topic, source) == [(2, "c"), (9, "c")]
     spark.sql(f"RESTORE TABLE {table} TO VERSION AS OF 2")
     with pytest.raises(InvalidRequest, match=r"restored to version 2.*revert\('[^']*src@v3'"):
-        append_from(topic, [source])
+        append_from(get_context(topic), [source])
     topic.revert("src@v3")
     assert replicate(topic, source) == [(1, "b"), (2, "b")]
-    assert append_from(topic, [source])[0].batches == []
+    assert append_from(get_context(topic), [source])[0].batches == []
 
 
 @pytest.mark.long
@@ -89,7 +90,7 @@ def test_missing_feed_is_rejected_and_the_advice_works(lake, spark, tmp_path):
     topic = lake.create_topic("items", key="id BIGINT", value="item STRING, color STRING")
     spark.sql(f"DELETE FROM {table} WHERE id = 2")
     with pytest.raises(Refused, match="version 1 .*DELETE.*reload_without_feed = true") as error:
-        append_from(topic, [source])
+        append_from(get_context(topic), [source])
     assert (error.value.name, error.value.details["taken"]["position"]) == ("SOURCE_REWRITTEN", 0)
 
     spark.sql(str(error.value).rpartition(", run ")[2].rstrip("."))
@@ -100,7 +101,7 @@ def test_missing_feed_is_rejected_and_the_advice_works(lake, spark, tmp_path):
     spark.sql(f"UPDATE {table} SET item = 'lost'")
     shutil.rmtree(tmp_path / "src" / "_change_data")
     with pytest.raises(Refused, match="version 5 .* expired.*new topic") as error:
-        append_from(topic, [source])
+        append_from(get_context(topic), [source])
     assert error.value.name == "SOURCE_EXPIRED"
 
 

@@ -6,6 +6,7 @@ import pytest
 from deltalake import DeltaTable
 
 from lakelog import InvalidRequest, Lake, Refused
+from lakelog.api.binding.access import get_context
 from lakelog.model.names import TableRef
 from lakelog.sources.append import append_from
 from lakelog.sources.table import TableSource, appends, find_position
@@ -62,7 +63,7 @@ def play_events(lake, table, name):
 
     table.update("qty + 1", info=TRINO_CHANGE)
     with pytest.raises(Refused, match="version 5 .*reload_without_feed"):
-        append_from(topic, [source])
+        append_from(get_context(topic), [source])
 
 
 @pytest.mark.long
@@ -91,7 +92,7 @@ def test_removal_without_extended_metadata_deletes_its_keys(lake, tmp_path):
     topic = create_topic(lake)
     source = TableSource(str(table.path), starting_version=0, removed_rows="delete")
     with pytest.raises(InvalidRequest, match="removed the current row of 1 key.*For example: id=2") as stopped:
-        append_from(topic, [source])
+        append_from(get_context(topic), [source])
     topic.resume(accept=stopped.value.details["accept"])
     assert load(topic, source) == {1: 10, 2: 21}
 
@@ -118,7 +119,7 @@ def test_incomplete_listing_of_files_loses_no_row(lake, tmp_path, monkeypatch):
     deny_commit_files(monkeypatch)
     monkeypatch.setattr(appends, "list_file_names", lambda rows: set())
     source = TableSource(str(table.path), starting_version=1)
-    position = find_position(create_topic(lake), source)
+    position = find_position(get_context(create_topic(lake)), source)
     with contextlib.ExitStack() as settings:
         rows = appends.read_appends(lake.spark, source.ref, position, [1, 2], settings)
         assert sorted(rows.select("id", appends.VERSION).collect()) == [(1, 1), (2, 2)]

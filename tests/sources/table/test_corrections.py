@@ -3,6 +3,7 @@
 import pytest
 
 from lakelog import InvalidRequest, Lake, LakelogWarning
+from lakelog.api.binding.access import get_context
 from lakelog.sources.append import append_from
 from lakelog.sources.table import TableSource
 from tests.job.catalogs import create_schema
@@ -21,7 +22,7 @@ def test_a_day_is_corrected_after_later_days(lake, tmp_path):
     table.write({4: 40}, day=4)
     topic = create_topic(lake)
     source = TableSource(str(table.path), starting_version=0, removed_rows="ignore")
-    append_from(topic, [source])
+    append_from(get_context(topic), [source])
     topic.revert("raw@v1", "raw@v2")
     table.write({2: 20, 3: 30}, day=2, mode="overwrite", predicate="day = 2")
     assert load(topic, source) == {1: 10, 2: 20, 3: 30, 4: 40}
@@ -46,7 +47,7 @@ def test_a_revert_after_the_correction_stops_and_the_advice_works(lake, tmp_path
         table.write(batch, mode="overwrite")
     topic = create_topic(lake)
     source = TableSource(str(table.path), starting_version=0, removed_rows="ignore")
-    append_from(topic, [source])
+    append_from(get_context(topic), [source])
     finding = r"raw was overwritten .* in version 1\. .* append them"
     with pytest.warns(LakelogWarning, match=finding):
         topic.revert("raw@v0", dry_run=True)
@@ -67,7 +68,7 @@ def test_a_replacement_loads_the_correction_of_a_skipped_version(lake, tmp_path)
     options = {"starting_version": 0, "removed_rows": "ignore"}
     source = TableSource(str(table.path), **options)
     lake.init("t", table.path, key_columns="id", order_by="none", **options)
-    append_from(lake.topic("t"), [source])
+    append_from(get_context(lake.topic("t")), [source])
     lake.topic("t").revert("raw@v1")
     table.write({2: 20, 4: 40}, mode="overwrite")
     lake.init("t", table.path, key_columns="id", order_by="none", replace=True, **options)
@@ -82,9 +83,9 @@ def test_a_reload_after_a_replacement_stops_before_the_reverted_version(lake, tm
     options = {"starting_version": 0, "removed_rows": "delete", "reload_without_feed": True}
     source = TableSource(str(table.path), **options)
     lake.init("t", table.path, key_columns="id", order_by="none", **options)
-    append_from(lake.topic("t"), [source])
+    append_from(get_context(lake.topic("t")), [source])
     table.write({1: -1}, mode="overwrite")
-    append_from(lake.topic("t"), [source])
+    append_from(get_context(lake.topic("t")), [source])
     lake.topic("t").revert("raw@v2")
     lake.init("t", table.path, key_columns="id", order_by="none", replace=True, **options)
     assert load(lake.topic("t"), source) == {1: 11}

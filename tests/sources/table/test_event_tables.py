@@ -7,6 +7,7 @@ import pytest
 from deltalake import write_deltalake
 
 from lakelog import InvalidRequest, Refused
+from lakelog.api.binding.access import get_context
 from lakelog.model.mapping import RowMapping
 from lakelog.sources.append import append_from
 from lakelog.sources.table import TableSource
@@ -86,9 +87,9 @@ def test_different_rows_of_a_key_need_an_ordering_column(lake, tmp_path):
     source = TableSource(str(tmp_path / "raw"))
     write_deltalake(source.table, pyarrow.table({"id": [1, 1, 2, 2], "a": [5, 5, 1, None], "b": [5, 5, None, 1]}))
     with pytest.raises(InvalidRequest, match=r'raw@v0 has different rows for the key \{"id": ?2\}\. ') as rejected:
-        append_from(topic, [source])
+        append_from(get_context(topic), [source])
     eval(re.search(r"run (lake\..*)\.$", str(rejected.value))[1], {"lake": lake})
-    assert append_from(lake.topic("t"), [source])[0].records == 4
+    assert append_from(get_context(lake.topic("t")), [source])[0].records == 4
 
 
 @pytest.mark.long
@@ -100,7 +101,7 @@ def test_a_delete_wins_a_tie_only_within_its_version(lake, tmp_path):
     for keys, operations in (([1, 1], "DU"), ([2, 2, 3], "DUD"), ([3], "I")):
         rows = pyarrow.table({"id": keys, "rev": [3] * len(keys), "op": list(operations)})
         write_deltalake(source.table, rows, mode="append")
-    append_from(topic, [source])
+    append_from(get_context(topic), [source])
     assert [row["id"] for row in topic.latest(fresh=True).collect()] == [3]
 
 
@@ -112,7 +113,7 @@ def test_only_tied_rows_that_differ_and_would_win_stop(lake, tmp_path):
     rows = {"id": [1, 1, 2, 2, 3, 3, 4, 4], "qty": [1, 2, 1, 1, 1, -1, 1, 2], "rev": [1, 2, 1, 1, 1, 1, 1, 1]}
     write_deltalake(source.table, pyarrow.table(rows))
     with pytest.raises(InvalidRequest, match=r"same rev for 1 key\..*For example: id=4\.") as stopped:
-        append_from(topic, [source])
+        append_from(get_context(topic), [source])
     topic.resume(accept=stopped.value.details["accept"])
-    (taken,) = append_from(topic, [source])
+    (taken,) = append_from(get_context(topic), [source])
     assert taken.records == 8

@@ -6,6 +6,7 @@ from dataclasses import replace
 import pytest
 
 from lakelog import Lake, Refused
+from lakelog.api.binding.access import get_context
 from lakelog.sources.append import append_from
 from lakelog.sources.table import TableSource
 from lakelog.sources.table.lineage import is_same_table
@@ -30,7 +31,7 @@ def test_nightly_replacement_in_a_catalog_over_spark_connect(spark):
         topic = create_topic(Lake(client, schema))
         source = TableSource(f"{schema}.raw", reload_without_feed=True, removed_rows="delete")
         replace_table(client, source, "(1, 10), (2, 20)")
-        append_from(topic, [source])
+        append_from(get_context(topic), [source])
         replace_table(client, source, "(2, 21), (3, 30)")
         assert load(topic, source) == {2: 21, 3: 30}
         replace_table(client, source, "(2, 22), (3, 30)")
@@ -56,13 +57,13 @@ def test_erased_key_stays_out_when_versions_are_read_again_under_a_new_id(lake, 
     source = TableSource(str(tmp_path / "raw"), starting_version=1, removed_rows="ignore")
     first = replace_table(lake.spark, source, "(0, 0)")
     lake.spark.sql(f"INSERT INTO {source.ref.sql()} VALUES (1, 10, 1), (2, 20, 1)")
-    append_from(topic, [source])
+    append_from(get_context(topic), [source])
     topic.erase({"id": 1})
     detail = replace_table(lake.spark, source, "(3, 30)")
     assert detail["id"] != first["id"]
     assert load(topic, replace(source, name="again")) == {2: 20, 3: 30}
 
-    of_earlier_release = replace(read_last_entry(topic, source), more={"to": 1})
+    of_earlier_release = replace(read_last_entry(get_context(topic), source), more={"to": 1})
     assert is_same_table(lake.spark, source.ref, detail, of_earlier_release)
     assert not is_same_table(lake.spark, source.ref, detail, replace(of_earlier_release, content="another id"))
 
@@ -72,7 +73,7 @@ def test_renamed_source_deletes_missed_keys_and_a_recreated_table_stops(lake, tm
     table.write({1: 10, 2: 20})
     topic = create_topic(lake)
     source = TableSource(str(table.path), removed_rows="delete")
-    append_from(topic, [source])
+    append_from(get_context(topic), [source])
     table.delete("id = 1")
     assert load(topic, replace(source, name="again")) == {2: 20}
 
@@ -80,4 +81,4 @@ def test_renamed_source_deletes_missed_keys_and_a_recreated_table_stops(lake, tm
     for key in range(3):
         table.write({key: 1})
     with pytest.raises(Refused, match="was recreated"):
-        append_from(topic, [source])
+        append_from(get_context(topic), [source])

@@ -8,6 +8,7 @@ from typing import TYPE_CHECKING, Any
 
 import pytest
 
+from lakelog.api.binding.access import get_context
 from lakelog.log import append
 from lakelog.sources.kafka import reader as kafka
 from lakelog.sources.kafka.loading import ingest
@@ -61,7 +62,7 @@ def cut_off(topic: Topic, source: KafkaSource, patch: pytest.MonkeyPatch) -> Non
 
     with patch.context() as patched, pytest.raises(Killed):
         patched.setattr(append, "_commit_batch", gone)
-        ingest(topic, source)
+        ingest(get_context(topic), source)
 
 
 def aside(topic: Topic) -> list[str]:
@@ -76,7 +77,7 @@ def test_interrupted_mirror_quarantines_records_once(
     topic, source = mirror(lake, tmp_path, monkeypatch, ends)
     cut_off(topic, source, monkeypatch)
     ends[1] = 1
-    ingested = ingest(topic, source)
+    ingested = ingest(get_context(topic), source)
     assert (ingested.records, ingested.quarantined, topic.ends(), aside(topic)) == (2, 1, {0: 2, 1: 1}, ["bad"])
     assert topic.verify().problems == []
 
@@ -95,6 +96,6 @@ def test_concurrent_shorter_read_keeps_quarantined_records(
         ends[0] = 3
 
     run_before_first_call(monkeypatch, append, "_commit_batch", other)
-    ingested = ingest(topic, source)
+    ingested = ingest(get_context(topic), source)
     assert (ingested.records, ingested.quarantined, topic.ends(), aside(topic)) == (1, 2, {0: 3}, ["bad", "worse"])
     assert topic.verify().problems == []

@@ -6,6 +6,7 @@ import pyarrow
 import pytest
 from deltalake import DeltaTable, write_deltalake
 
+from lakelog.api.binding.access import get_context
 from lakelog.sources.append import append_from
 from lakelog.sources.table import TableSource
 from tests.quality.folders import make_metric_rule, write
@@ -27,7 +28,7 @@ def test_commits_without_records_do_not_stop_a_topic_with_a_history(lake, tmp_pa
         write_deltalake(table, pyarrow.table({"id": [1], "rev": [rev]}), mode="append")
 
     def load():
-        (taken,) = append_from(topic, [TableSource(str(table), removed_rows="ignore")])
+        (taken,) = append_from(get_context(topic), [TableSource(str(table), removed_rows="ignore")])
         return taken.records
 
     insert(1)
@@ -52,7 +53,7 @@ def test_upkeep_and_expired_history_stop_nothing(lake, tmp_path, feed):
     topic = lake.create_topic("t", key="id BIGINT", value="v STRING", settings={"quality.suites": suites})
 
     def load():
-        (taken,) = append_from(topic, [TableSource(str(table))])
+        (taken,) = append_from(get_context(topic), [TableSource(str(table))])
         return taken.records
 
     assert load() == 1

@@ -9,6 +9,7 @@ import pytest
 from deltalake import DeltaTable, write_deltalake
 
 from lakelog import InvalidRecords, Lake
+from lakelog.api.binding.access import get_context
 from lakelog.sources.append import append_from
 from lakelog.sources.table import TableSource, appends, find_position
 from tests.job.catalogs import create_schema
@@ -86,7 +87,7 @@ def test_every_way_of_reading_gives_the_same_rows(lake, tmp_path, monkeypatch):
         expected += [(name, price, day, ("x",), version) for name in regions if version]
     DeltaTable(path).optimize.compact()
     source = TableSource(str(path), starting_version=1)
-    position = find_position(lake.create_topic("t", key="STRING", value="STRING"), source)
+    position = find_position(get_context(lake.create_topic("t", key="STRING", value="STRING")), source)
 
     def check(*, without):
         with contextlib.ExitStack() as settings, monkeypatch.context() as patch:
@@ -114,12 +115,12 @@ def test_jobs_do_not_grow_with_commits_and_a_bad_one_stops_alone(lake, tmp_path)
     jobs = []
     for count in (6, 37):
         commit_each(source.table, *({"id": 1, "qty": qty} for qty in range(count)))
-        jobs.append(count_jobs(lake.spark, lambda: append_from(topic, [source]))[0])
+        jobs.append(count_jobs(lake.spark, lambda: append_from(get_context(topic), [source]))[0])
     assert jobs[1] <= jobs[0]
 
     commit_each(source.table, {"id": 2, "qty": 1}, {"id": None, "qty": 2}, {"id": 3, "qty": 3})
     with pytest.raises(InvalidRecords, match="raw@v44, row 1") as stopped:
-        append_from(topic, [source])
+        append_from(get_context(topic), [source])
     assert stopped.value.details["taken"]["position"] == 43
     assert dict(topic.latest(fresh=True).select("id", "qty").collect()) == {1: 36, 2: 1}
 
@@ -130,13 +131,13 @@ def test_new_column_quarantine_and_insert_only_merge(lake, tmp_path):
     topic = lake.create_topic("t", key="id BIGINT", value="qty BIGINT", partitions=2, settings=config)
     source = TableSource(str(tmp_path / "raw"), starting_version=1)
     commit_each(source.table, *({"id": 1, "qty": qty} for qty in range(3)), {"id": 2, "qty": 1, "rev": 7})
-    append_from(topic, [source])
+    append_from(get_context(topic), [source])
     commit_each(source.table, {"id": None, "qty": 1})
     lake.spark.sql(
         f"MERGE INTO {source.ref.sql()} t USING (VALUES (2L, 9L, 7L), (3L, 3L, 8L) AS v(id, qty, rev)) s"
         " ON t.rev = s.rev WHEN NOT MATCHED THEN INSERT *"
     )
-    (taken,) = append_from(topic, [source])
+    (taken,) = append_from(get_context(topic), [source])
     assert [(batch.names, batch.quarantined) for batch in taken.batches] == [(["version 4", "version 5"], 1)]
     rows = topic.latest(fresh=True).select("id", "qty", "rev").collect()
     assert sorted(rows) == [(1, 2, None), (2, 1, 7), (3, 3, 8)]

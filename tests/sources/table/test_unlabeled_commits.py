@@ -5,6 +5,7 @@ import json
 import pytest
 
 from lakelog import Refused
+from lakelog.api.binding.access import get_context
 from lakelog.sources.append import append_from
 from lakelog.sources.table import TableSource
 
@@ -30,7 +31,7 @@ def test_only_a_real_append_is_read_as_one(lake, tmp_path, deletion_vectors):
 
     topic = lake.create_topic("t", key="id INT", value="v STRING")
     with pytest.raises(Refused, match="reload_without_feed") as refused:
-        append_from(topic, [TableSource(str(table), starting_version=0)])
+        append_from(get_context(topic), [TableSource(str(table), starting_version=0)])
     assert (refused.value.details["version"], refused.value.details["taken"]["records"]) == (2, 3)
-    append_from(topic, [TableSource(str(table), reload_without_feed=True, removed_rows="delete")])
+    append_from(get_context(topic), [TableSource(str(table), reload_without_feed=True, removed_rows="delete")])
     assert sorted(topic.latest(fresh=True).select("id", "v").collect()) == [(2, "b"), (3, "c")]

@@ -3,6 +3,7 @@
 import pytest
 from deltalake import DeltaTable
 
+from lakelog.api.binding.access import get_context
 from lakelog.log.loads import Appends
 from lakelog.log.source_positions import TableVersion
 from lakelog.sources.append import append_from
@@ -18,10 +19,10 @@ def test_overwrite_without_a_feed_expires_with_the_version_before_it(lake, tmp_p
     table.write({2: 20}, mode="overwrite")
     topic = create_topic(lake)
     source = TableSource(str(table.path), starting_version=1, removed_rows="ignore")
-    append_from(topic, [source])
+    append_from(get_context(topic), [source])
     DeltaTable(table.path).vacuum(0, dry_run=False, enforce_retention_duration=False)
     table.write({3: 30}, mode="overwrite")
-    append_from(topic, [source])
+    append_from(get_context(topic), [source])
 
     entries = Appends(topic.log).entries
     assert len(entries) == 2

@@ -5,6 +5,7 @@ import json
 import pyarrow
 from deltalake import DeltaTable, write_deltalake
 
+from lakelog.api.binding.access import get_context
 from lakelog.sources.append import append_from
 
 TRINO_INSERT = {"operation": "WRITE", "operationParameters": {"queryId": "1"}}
@@ -58,5 +59,5 @@ def create_topic(lake):
 
 def load(topic, source):
     """Load a source, and return the topic's quantities by id."""
-    append_from(topic, [source])
+    append_from(get_context(topic), [source])
     return dict(topic.latest(fresh=True).select("id", "qty").collect())

@@ -18,6 +18,8 @@ import pytest
 from deltalake import write_deltalake
 
 from lakelog import Damaged, Lake, TopicNotFound
+from lakelog.api.binding.access import get_context
+from lakelog.api.operations.recovery.integrity import require_whole
 from lakelog.metadata import inspection as spark_inspection
 from lakelog.metadata import native_inspection
 from lakelog.model.names import TableRef
@@ -103,7 +105,7 @@ def test_missing_data_file_is_reported_with_advice(lake: Path, table: str, cli: 
     )
     assert remedy in drop_lake_options(answer.err)
     with pytest.raises(Damaged, match="is missing"):
-        Lake(str(lake)).topic("orders").require_whole()  # type: ignore[attr-defined]
+        require_whole(get_context(Lake(str(lake)).topic("orders")))
     state, detail = run_checks(cli, lake)["topic orders"]
     assert state == "fail" and lost.name in detail and remedy in drop_lake_options(detail)
 

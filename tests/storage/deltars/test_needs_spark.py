@@ -14,6 +14,7 @@ from deltalake import DeltaTable
 from pyspark.sql.types import StringType, StructType
 
 from lakelog import InvalidRequest, Lake, NotReady, Topic
+from lakelog.api.binding.context import TopicContext
 from lakelog.api.binding.lake_table import TOPIC_PROPERTY_PREFIX
 from lakelog.model.results import Position, TopicStatus
 from lakelog.storage.table_properties import FORMAT, FORMAT_VERSION, IDENTITY, PREFIX
@@ -152,7 +153,8 @@ def test_out_of_range_date_error_matches_spark(lake: Lake) -> None:
 
 
 @pytest.mark.parametrize(
-    "open_topic", [lambda lake: lake.topic("t"), lambda lake: Topic(None, lake.root, "t", lake.clock, dict)]
+    "open_topic",
+    [lambda lake: lake.topic("t"), lambda lake: Topic(TopicContext(None, lake.root, "t", lake.clock, dict))],
 )
 def test_assigned_clock_reaches_operations(lake, monkeypatch, open_topic):
     times = []

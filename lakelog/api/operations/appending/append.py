@@ -9,6 +9,7 @@ from dataclasses import dataclass, replace
 from typing import TYPE_CHECKING, Any, NamedTuple
 
 from lakelog.api.binding.context import TopicContext
+from lakelog.api.binding.decorator import operation
 from lakelog.api.operations.appending.checklist import CHECKS, describe_attempt
 from lakelog.api.operations.appending.hazard_scope import scope_hazards
 from lakelog.api.operations.appending.parsing import parse_and_evolve
@@ -52,6 +53,21 @@ if TYPE_CHECKING:
     from pyspark.sql import DataFrame
 
 LOGGER = logging.getLogger("lakelog")
+
+
+@operation
+def append_input(
+    context: TopicContext,
+    source: Any,
+    files: FileOptions | None = None,
+    *,
+    mapping: RowMapping = NO_MAPPING,
+    token: str | Token | None,
+    epoch: int | None = None,
+) -> Appended:
+    """Append input that may belong to another session, as one operation. Sources append through this."""
+    context.require_session("append")
+    return append_records(context, source, files or FileOptions(), mapping, token=token, epoch=epoch)
 
 
 def append_records(

@@ -12,6 +12,7 @@ from dataclasses import asdict, dataclass, replace
 from typing import TYPE_CHECKING, Any
 
 from lakelog.api.binding.context import TopicContext
+from lakelog.api.binding.decorator import operation
 from lakelog.api.operations.appending import append
 from lakelog.api.operations.appending.checklist import STATED_ROW_CHECKS, carry_columns
 from lakelog.api.operations.appending.parsing import parse_input
@@ -68,14 +69,15 @@ FOLDER_DATE = (
 )
 
 
+@operation
 def sync_dump(
     context: TopicContext,
     source: Any,
     files: FileOptions,
-    mapping: RowMapping,
     *,
-    confirm: bool,
-    dry_run: bool,
+    mapping: RowMapping,
+    confirm: bool = False,
+    dry_run: bool = False,
     token: str | Token | None,
     epoch: int | None,
 ) -> Synced:

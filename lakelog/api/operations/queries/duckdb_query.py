@@ -8,8 +8,8 @@ from collections.abc import Callable, Iterator, Sequence, Set
 from concurrent.futures import ThreadPoolExecutor, wait
 from typing import TYPE_CHECKING, Any
 
+from lakelog.api.binding.native_backend import NativeBackend
 from lakelog.api.operations.queries.sql_time_travel import PUBLISHED, PinnedQuery, read_published_rows
-from lakelog.api.topic import Topic
 from lakelog.errors import Damaged, InvalidConfig, InvalidRequest, NotFound, NotReady, TopicNotFound
 from lakelog.latest import views
 from lakelog.model.delta_types import build_struct
@@ -44,7 +44,7 @@ WRITING_DEFINITION = re.compile(
 
 
 def query_topics(
-    topics: Sequence[str], opened: Callable[[str], Topic], query: PinnedQuery, at: At, time_zone: str = "UTC"
+    topics: Sequence[str], opened: Callable[[str], NativeBackend], query: PinnedQuery, at: At, time_zone: str = "UTC"
 ) -> Rows:
     """Run a read-only query against the topics' views.
 
@@ -59,7 +59,7 @@ def query_topics(
 def _register_and_query(
     db: duckdb.DuckDBPyConnection,
     topics: Sequence[str],
-    open_topic: Callable[[str], Topic],
+    open_topic: Callable[[str], NativeBackend],
     pinned: PinnedQuery,
     at: At,
     computed_views: Set[str],
@@ -125,7 +125,7 @@ def _list_internal_views(db: duckdb.DuckDBPyConnection) -> frozenset[str]:
 
 
 def register_views(
-    db: duckdb.DuckDBPyConnection, topic: Topic, at: At, names: Sequence[str], *, empty: bool, behind: Set[str]
+    db: duckdb.DuckDBPyConnection, topic: NativeBackend, at: At, names: Sequence[str], *, empty: bool, behind: Set[str]
 ) -> None:
     """Load views of a topic into memory and register them with DuckDB.
 

@@ -9,16 +9,18 @@ from functools import partial
 from typing import TYPE_CHECKING, cast
 
 from lakelog.api.binding.context import TopicContext
+from lakelog.api.binding.decorator import operation
 from lakelog.api.binding.lake_context import LakeContext
+from lakelog.api.binding.native_backend import NativeBackend
 from lakelog.api.binding.read_state import read_fresh_state, read_history_state
+from lakelog.api.operations.inspection import list_versions
 from lakelog.api.operations.queries import sql_metadata
 from lakelog.api.operations.queries.duckdb_query import query_topics, to_rows
 from lakelog.api.operations.queries.spark_query import validate_query
 from lakelog.api.operations.queries.sql_history import parse_history_request, tabulate_versions
 from lakelog.api.operations.queries.sql_time_travel import VIEW, PastRead, PinnedQuery, define_past_table, pin_query
-from lakelog.api.topic import Topic
 from lakelog.errors import InvalidRequest, LakelogError, NotFound, TopicNotFound, build_needs_spark_error
-from lakelog.latest import derived_views, fresh, history, views
+from lakelog.latest import checks, derived_views, fresh, history, views
 from lakelog.model.point_in_time import At
 from lakelog.model.queries import classify_statement
 from lakelog.model.sql_tokens import escape_variables
@@ -40,20 +42,19 @@ def run_query(context: LakeContext, query: str, *, at: At, engine: str) -> DataF
     if engine == "duckdb":
         require_native(context.root)
         classify_statement(query)
-        open_topic = partial(_open_registered_native, context)
         if request := parse_history_request(context, query, engine):
-            return cast(
-                "DataFrame", to_rows(tabulate_versions(open_topic(request.topic).versions(limit=request.limit)))
-            )
+            versions = list_versions(_open_registered_native(context, request.topic), request.limit)
+            return cast("DataFrame", to_rows(tabulate_versions(versions)))
         pinned = pin_query(context, query, at, engine)
-        return cast("DataFrame", query_topics(context.list_topics(), open_topic, pinned, at, context.time_zone))
+        open_backend = partial(_open_native_backend, context)
+        return cast("DataFrame", query_topics(context.list_topics(), open_backend, pinned, at, context.time_zone))
     if engine != "spark":
         raise InvalidRequest(f"engine={engine!r}: must be one of spark, duckdb.")
     if context.session is None:
         raise build_needs_spark_error("lake.sql without engine='duckdb'", context.root)
     classify_statement(query)
     if request := parse_history_request(context, query, engine):
-        versions = context.open_topic(request.topic).versions(limit=request.limit)
+        versions = list_versions(context.open_topic(request.topic), request.limit)
         return context.spark.createDataFrame(tabulate_versions(versions))
     if (listing := sql_metadata.list_tables(context, query)) is not None:
         return listing
@@ -103,7 +104,7 @@ def _query_spark(context: LakeContext, query: PinnedQuery, at: At, computed_view
             definitions |= _define_derived_views(context, name, at, referenced)
             existing += available
             if at is None and {name, f"{name}_deleted"}.intersection(referenced):
-                context.open_topic(name).require_sound()
+                _require_valid_progress(context.open_topic(name))
         except TopicNotFound:
             missing_topics |= dict.fromkeys(referenced, name)
         except NotFound as error:
@@ -170,10 +171,20 @@ def _define_derived_views(context: LakeContext, name: str, at: At, referenced: S
     return definitions
 
 
-def _open_registered_native(context: LakeContext, name: str) -> Topic:
+@operation
+def _require_valid_progress(topic: TopicContext) -> None:
+    """Raise `Damaged` if the latest table was changed outside lakelog."""
+    checks.require_valid_progress(topic.log)
+
+
+def _open_native_backend(context: LakeContext, name: str) -> NativeBackend:
+    return NativeBackend(_open_registered_native(context, name))
+
+
+def _open_registered_native(context: LakeContext, name: str) -> TopicContext:
     """Open a registered topic for reading through delta-rs, even if there is a session."""
     try:
-        return Topic(None, context.root, name, context.clock, context.table.defaults)
+        return TopicContext(None, context.root, name, context.clock, context.table.defaults)
     except TopicNotFound as error:
         raise context.build_missing_log_error(name) from error
 

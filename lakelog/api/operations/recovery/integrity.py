@@ -7,6 +7,7 @@ from functools import partial
 from typing import TYPE_CHECKING
 
 from lakelog.api.binding.context import TopicContext
+from lakelog.api.binding.decorator import operation
 from lakelog.api.operations.inspection import list_snapshot_positions
 from lakelog.errors import Damaged
 from lakelog.latest import silver, verify
@@ -58,3 +59,12 @@ def _read_snapshot_rows(context: TopicContext, place: SnapshotPosition) -> DataF
     if resolved.version is not None:
         time_travel.require_files(context.log, resolved.version)
     return silver.select_visible_rows(context.log, rows)
+
+
+@operation
+def require_whole(context: TopicContext) -> None:
+    """Raise `Damaged` if the topic's tables disagree or have lost a file. Checks each file's size."""
+    # Imported lazily because it loads the write paths.
+    from lakelog.recovery.repair import damage
+
+    damage.require_whole(context.log, context.properties)

@@ -6,11 +6,14 @@ import datetime
 from collections.abc import Callable, Iterable
 from dataclasses import replace
 
+from lakelog.api.binding.context import TopicContext
+from lakelog.api.binding.decorator import operation
 from lakelog.api.binding.lake_context import LakeContext
 from lakelog.api.operations.inspection import describe_snapshots
 from lakelog.api.operations.pausing import pause_for_restore
 from lakelog.api.operations.recovery import republishing
-from lakelog.api.topic import Topic
+from lakelog.api.operations.recovery.restore import restore_topic
+from lakelog.api.operations.snapshots import take_snapshot
 from lakelog.errors import NOTHING_WRITTEN, Damaged, InvalidRequest, NotFound, Refused
 from lakelog.metadata import snapshot_registry
 from lakelog.metadata.pause import is_stopped
@@ -54,12 +57,13 @@ def parse_time(point: At) -> datetime.datetime:
     return when
 
 
+@operation
 def snapshot_lake(
     context: LakeContext, name: str, *, keep: Keep, note: str | None, at: At = None, on_skip: OnSkip = log_skipped
 ) -> list[Snapshot]:
     """Take a snapshot of every topic under the same name, of the current state or as of a time."""
     check_name(name)
-    parse_duration_ms(keep)
+    lifetime_ms = parse_duration_ms(keep)
     when = None if at is None else parse_time(at)
     time_checks.warn_about_zone(context.session, at)
     existing = {
@@ -76,13 +80,13 @@ def snapshot_lake(
     points = {topic.name: None for topic in topics} if when is None else _find_versions(context, topics, when, on_skip)
     for topic in topics:
         # The snapshot of a run would merge what a restore has left in the log.
-        if topic.name in points and is_stopped(topic._context.properties):
+        if topic.name in points and is_stopped(topic.properties):
             on_skip(topic.name, "it is paused.")
             del points[topic.name]
     return [
         existing[topic.uuid].to_result(context.root)
         if topic.uuid in existing
-        else topic.snapshot(name, keep=keep, note=note, at=points[topic.name])
+        else take_snapshot(topic, name, lifetime_ms=lifetime_ms, note=note, at=points[topic.name])
         for topic in topics
         if topic.name in points
     ]
@@ -115,16 +119,16 @@ def restore_lake(
     targets = [(topic, plan.resolve_target(topic.log, points[topic.name])) for topic in topics if topic.name in points]
     results = []
     for topic, target in targets:
-        with pause_for_restore(topic._context, to, pause=pause, dry_run=dry_run):
+        with pause_for_restore(topic, to, pause=pause, dry_run=dry_run):
             results.append(
                 _report_unchanged(topic, target, log=log, dry_run=dry_run)
-                or topic.restore(when or points[topic.name], log=log, dry_run=dry_run, publish=False)
+                or restore_topic(topic, when or points[topic.name], log=log, dry_run=dry_run)
             )
-    contexts = [topic._context for topic, _ in targets]
+    contexts = [topic for topic, _ in targets]
     return republishing.conclude_all(list(zip(contexts, results, strict=True)), publish=publish)
 
 
-def _find_snapshots(context: LakeContext, topics: list[Topic], name: str, on_skip: OnSkip) -> dict[str, str]:
+def _find_snapshots(context: LakeContext, topics: list[TopicContext], name: str, on_skip: OnSkip) -> dict[str, str]:
     """Return ``name`` for each topic that has a snapshot of that name."""
     uuids = {entry.uuid for entry in snapshot_registry.read_entries(context.spark, context.root) if entry.name == name}
     if not any(topic.uuid in uuids for topic in topics):
@@ -138,7 +142,7 @@ def _find_snapshots(context: LakeContext, topics: list[Topic], name: str, on_ski
 
 
 def _find_versions(
-    context: LakeContext, topics: Iterable[Topic], when: datetime.datetime, on_skip: OnSkip
+    context: LakeContext, topics: Iterable[TopicContext], when: datetime.datetime, on_skip: OnSkip
 ) -> dict[str, int | None]:
     """Return the version that each topic's latest table had at a time, if it had one that is still readable."""
     versions = {}
@@ -159,10 +163,10 @@ def _find_versions(
     return versions
 
 
-def _report_unchanged(topic: Topic, target: plan.RestoreTarget, *, log: str, dry_run: bool) -> Restored | None:
+def _report_unchanged(topic: TopicContext, target: plan.RestoreTarget, *, log: str, dry_run: bool) -> Restored | None:
     """Return the result for a topic that is still at the target, or None. A restore would only fence its readers."""
     try:
-        end = topic._context.read_end()
+        end = topic.read_end()
         state = read_progress(topic.log)
     except Damaged:
         return None
@@ -174,6 +178,7 @@ def _report_unchanged(topic: Topic, target: plan.RestoreTarget, *, log: str, dry
     return replace(result, epoch=end.epoch, repeated=True, dry_run=dry_run)
 
 
+@operation
 def list_lake_snapshots(context: LakeContext) -> list[Snapshot]:
     """List the snapshots of all topics, sorted by topic, epoch and end offsets."""
     entries = snapshot_registry.filter_visible(snapshot_registry.read_entries(context.session, context.root))

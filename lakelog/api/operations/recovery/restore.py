@@ -8,6 +8,7 @@ from dataclasses import dataclass, replace
 from typing import Any
 
 from lakelog.api.binding.context import TopicContext
+from lakelog.api.binding.decorator import operation
 from lakelog.api.operations.consumers import read_active_offsets
 from lakelog.api.operations.recovery import recovery_advice, skipping
 from lakelog.api.operations.recovery.expired_input import check_removals
@@ -39,6 +40,7 @@ LOG_NOT_RETURNED = (
 )
 
 
+@operation
 def restore_topic(context: TopicContext, to: Point, *, log: str, dry_run: bool) -> Restored:
     """Restore the latest table to a snapshot, version or time."""
     time_checks.require_past(to)

@@ -9,6 +9,7 @@ from dataclasses import replace
 from typing import Any
 
 from lakelog.api.binding.context import TopicContext
+from lakelog.api.binding.decorator import operation
 from lakelog.api.operations.pausing import resume_topic
 from lakelog.api.operations.recovery import revert, skipping
 from lakelog.api.operations.recovery.recovery_advice import spell_restore
@@ -32,6 +33,7 @@ from lakelog.recovery.revert.target import is_named
 from lakelog.snapshots import retention
 
 
+@operation
 def revert_inputs(context: TopicContext, loads: Sequence[Any], *, dry_run: bool, reload: bool) -> Reverted:
     """Revert the loads in the log, and then the input that a restore removed. That ends its hold on the rest."""
     for name, flag in (("dry_run", dry_run), ("reload", reload)):

@@ -57,7 +57,7 @@ def repair_by_name(context: LakeContext, plan: RepairPlan) -> Repaired:
         if table_properties.read(context.spark, TableRef.of(context.root, name, "bronze")) is None:
             _recreate_log(context, plan)
         _register(context, plan)
-        return stages.repair_rows(context.open_registered(name)._context, plan)
+        return stages.repair_rows(context.open_registered(name), plan)
     return stages.build_preview(plan)
 
 
@@ -115,7 +115,7 @@ def _recreate_lake_table(context: LakeContext, plan: RepairPlan) -> None:
     for name in topics:
         # No run gets as far as cleaning a topic whose log is damaged too.
         with contextlib.suppress(Damaged, TopicNotFound):
-            pausing.pause_topic(context.open_topic(name)._context, DEFAULTS_LOST)
+            pausing.pause_topic(context.open_topic(name), DEFAULTS_LOST)
     listed = {TOPIC_PROPERTY_PREFIX + name: identity for name, identity in topics.items()}
     # What an undo needs is lost, so the next maintenance of their topics deletes these.
     listed |= {SIDE_PROPERTY_PREFIX + name: identity for name, identity in _find_topics(context, sides=True).items()}
@@ -168,6 +168,6 @@ def _register(context: LakeContext, plan: RepairPlan) -> None:
         "list it again",
         ["later changes of the lake's defaults are lost, so the topic is paused until you have checked them"],
     )
-    pausing.pause_topic(topic._context, DEFAULTS_LOST)
+    pausing.pause_topic(topic, DEFAULTS_LOST)
     context.table.register_topic(topic.name, topic.uuid)
     plan.done.append("the topic was listed again")

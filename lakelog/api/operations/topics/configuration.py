@@ -8,6 +8,7 @@ from dataclasses import replace
 from typing import TYPE_CHECKING, Any
 
 from lakelog.api.binding.context import TopicContext
+from lakelog.api.binding.decorator import operation
 from lakelog.api.operations.inspection import describe_topic
 from lakelog.latest import checks, history_columns, kept_history
 from lakelog.maintenance import configure
@@ -35,8 +36,9 @@ PUBLISHED_COLUMN_SETTINGS = frozenset(
 )
 
 
+@operation
 def configure_topic(
-    context: TopicContext, settings: Mapping[str, Any] | None, *, value: str | None
+    context: TopicContext, settings: Mapping[str, Any] | None = None, *, value: str | None = None
 ) -> TopicDescription:
     """Change settings or widen the value type."""
     context.prepare_write()
@@ -102,6 +104,7 @@ def _warn_of_new_periods(log: TopicLog, settings: TopicConfig, value: DataType) 
     return {HISTORY.setting: warning}
 
 
+@operation
 def validate_lake_defaults(context: TopicContext, lake_defaults: Mapping[str, str]) -> None:
     """Check that the topic can work under new lake-wide defaults."""
     after = TopicConfig(

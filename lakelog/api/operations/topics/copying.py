@@ -12,9 +12,9 @@ from lakelog.api.binding.context import TopicContext
 from lakelog.api.binding.lake_context import LakeContext
 from lakelog.api.binding.read_state import read_fresh_state
 from lakelog.api.operations import merge, publishing
+from lakelog.api.operations.merge import merge_topic
 from lakelog.api.operations.topics import reloading
 from lakelog.api.operations.topics.lifecycle import validate_partitions
-from lakelog.api.topic import Topic
 from lakelog.errors import NOTHING_WRITTEN, GateFailed, InvalidConfig, InvalidRequest, Refused, extend_message
 from lakelog.latest.erasure import lost_erasures
 from lakelog.latest.erasure.erased_keys import count_erased
@@ -63,7 +63,7 @@ def copy_topic(
     take_published: bool = False,
     reserved: TableRef | None = None,
     is_replica: bool = False,
-) -> Topic:
+) -> TopicContext:
     """Create the new log, merge it, register the topic, and move the published table. A repeat completes the steps.
 
     ``reserved`` is a table that the caller will make the copy's published one. It may have the copy's name.
@@ -75,7 +75,7 @@ def copy_topic(
         validate_partitions(partitions)
     reshaping = Reshaping(RowMapping.of(select), key, value)
     changes = parse(validate_settings(config or {}))
-    old = context.open_registered(old_name)._context
+    old = context.open_registered(old_name)
     old.prepare_write()
     if take_published and reloading.is_reloading(old) and target.is_published(old.log):
         raise reloading.build_error(old)
@@ -108,13 +108,13 @@ def copy_topic(
     topic = context.open_topic(name)
     if context.get_registered_uuid(name) != topic.uuid:
         create.complete(topic.log, now=context.clock(), unmerged=True)
-        topic.merge()
+        merge_topic(topic)
         context.table.register_topic(name, topic.uuid)
-    for warning in _list_warnings(old, topic._context, reshaping):
+    for warning in _list_warnings(old, topic, reshaping):
         warn(warning, subject=old_name)
     if take_published:
-        version = _require_audited_rows(old, topic._context, audited)
-        publishing.take_over(topic._context, old, reshaping.trace_renames(old.log), version=version)
+        version = _require_audited_rows(old, topic, audited)
+        publishing.take_over(topic, old, reshaping.trace_renames(old.log), version=version)
     return topic
 
 

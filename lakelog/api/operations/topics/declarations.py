@@ -8,7 +8,8 @@ from typing import TYPE_CHECKING
 
 from lakelog.api.binding.context import TopicContext
 from lakelog.api.binding.lake_table import LakeTable
-from lakelog.api.operations.topics.configuration import PUBLISHED_COLUMN_SETTINGS, require_publishable
+from lakelog.api.operations.merge import merge_topic
+from lakelog.api.operations.topics.configuration import PUBLISHED_COLUMN_SETTINGS, configure_topic, require_publishable
 from lakelog.api.operations.topics.inheritance import Inheritance, find_interrupted
 from lakelog.api.operations.topics.lifecycle import create_topic, omit_setting_warnings, remove_remains
 from lakelog.errors import Invalid, InvalidConfig, LakelogError, LogIncomplete, Refused, extend_message
@@ -36,7 +37,7 @@ from lakelog.storage import frames, own_session
 from lakelog.storage.local_spark.crashes import translate_crashes
 
 if TYPE_CHECKING:
-    from lakelog.api.base_lake import BaseLake
+    from lakelog.api.binding.lake_context import LakeContext
 
 
 @dataclass(frozen=True)
@@ -49,7 +50,7 @@ class _Plan:
     rebuilds: bool = False
 
 
-def apply_declarations(lake: BaseLake, declarations: Mapping[str, TopicDeclaration], *, dry_run: bool) -> Applied:
+def apply_declarations(lake: LakeContext, declarations: Mapping[str, TopicDeclaration], *, dry_run: bool) -> Applied:
     """Validate all declarations, then create or update the topics that differ. Safe to repeat.
 
     Raises:
@@ -62,7 +63,7 @@ def apply_declarations(lake: BaseLake, declarations: Mapping[str, TopicDeclarati
     return Applied(lake.root, dry_run, [plan.change for plan in plans])
 
 
-def plan_declarations(lake: BaseLake, declarations: Mapping[str, TopicDeclaration]) -> list[TopicChange]:
+def plan_declarations(lake: LakeContext, declarations: Mapping[str, TopicDeclaration]) -> list[TopicChange]:
     """Say what `apply_declarations` would do to each topic, or why it cannot. Writes nothing."""
     return [plan.change for plan in _plan(lake, declarations)]
 
@@ -74,7 +75,7 @@ def require_applicable(changes: Sequence[TopicChange]) -> None:
         raise InvalidConfig(f"No topic was changed. {reasons}", topics=errors)
 
 
-def describe_planned_log(lake: BaseLake, name: str, declared: TopicDeclaration, action: str) -> TopicLog:
+def describe_planned_log(lake: LakeContext, name: str, declared: TopicDeclaration, action: str) -> TopicLog:
     """Describe a topic as it will be after a planned action. One that is to be built has no id."""
     defaults = LakeTable(lake.spark, lake.root).defaults()
     current = None if action == CREATE else TopicContext(lake.spark, lake.root, name, lake.clock, lambda: defaults)
@@ -103,14 +104,14 @@ def describe_planned_log(lake: BaseLake, name: str, declared: TopicDeclaration, 
     )
 
 
-def _plan(lake: BaseLake, declarations: Mapping[str, TopicDeclaration]) -> list[_Plan]:
+def _plan(lake: LakeContext, declarations: Mapping[str, TopicDeclaration]) -> list[_Plan]:
     table = LakeTable(lake.spark, lake.root)
-    listed = [] if table.properties() is None else lake.topics()
+    listed = [] if table.properties() is None else lake.list_topics()
     defaults = table.defaults()
     plans = []
     for name, declared in declarations.items():
         table.require_no_switch(name)
-        exists = find_interrupted(lake._context, name) is None and name in listed
+        exists = find_interrupted(lake, name) is None and name in listed
         try:
             plans.append((_plan_update if exists else _plan_creation)(lake, name, declared, defaults))
         except (Invalid, Refused) as error:
@@ -118,13 +119,13 @@ def _plan(lake: BaseLake, declarations: Mapping[str, TopicDeclaration]) -> list[
     return plans
 
 
-def check_creation(lake: BaseLake, name: str, declared: TopicDeclaration) -> None:
+def check_creation(lake: LakeContext, name: str, declared: TopicDeclaration) -> None:
     """Raise the error that would keep a declared topic from being created, once its name is free."""
     _plan_creation(lake, name, declared, LakeTable(lake.spark, lake.root).defaults())
     target.require_all_separate(lake.spark, lake.root, name, config.TopicConfig(config.parse(declared.settings)))
 
 
-def _plan_creation(lake: BaseLake, name: str, declared: TopicDeclaration, defaults: Mapping[str, str]) -> _Plan:
+def _plan_creation(lake: LakeContext, name: str, declared: TopicDeclaration, defaults: Mapping[str, str]) -> _Plan:
     check_topic_name(name)
     if declared.key is None or declared.value is None:
         raise InvalidConfig("the topic does not exist. Declare its key and value to create it.")
@@ -142,7 +143,7 @@ def _plan_creation(lake: BaseLake, name: str, declared: TopicDeclaration, defaul
     return _Plan(TopicChange(name, CREATE, changes, [], list(settings.warnings().values())), declared)
 
 
-def _plan_update(lake: BaseLake, name: str, declared: TopicDeclaration, defaults: Mapping[str, str]) -> _Plan:
+def _plan_update(lake: LakeContext, name: str, declared: TopicDeclaration, defaults: Mapping[str, str]) -> _Plan:
     context = TopicContext(lake.spark, lake.root, name, lake.clock, lambda: defaults)
     log = context.log
     stored = context.settings
@@ -236,28 +237,28 @@ def _check_order(log: TopicLog, rule: OrderingRule) -> list[str]:
     return []
 
 
-def _execute(lake: BaseLake, plans: list[_Plan]) -> None:
+def _execute(lake: LakeContext, plans: list[_Plan]) -> None:
     applied: list[str] = []
     for plan in plans:
         name = plan.change.topic
         pending = plan.pending
         try:
             if plan.change.action == UPDATE:
-                topic = lake.topic(name)
+                topic = lake.open_registered(name)
                 former_type = topic.types.value
-                topic.configure(pending.settings, value=pending.value)
+                configure_topic(topic, pending.settings, value=pending.value)
                 for advice in advise_on_views(former_type, topic.types.value):
                     log_warning("%s: %s", name, advice)
                 configure.add_comments(topic.log, plan.comments)
                 if plan.rebuilds:
-                    topic.merge(rebuild=True)
+                    merge_topic(topic, rebuild=True)
             else:
-                inherited = find_interrupted(lake._context, name) or Inheritance()
-                remove_remains(lake._context, name)
+                inherited = find_interrupted(lake, name) or Inheritance()
+                remove_remains(lake, name)
                 # The plan already reports these.
                 with omit_setting_warnings(), translate_crashes(), own_session.run_operation(lake.spark):
                     create_topic(
-                        lake._context,
+                        lake,
                         name,
                         key=pending.key,
                         value=pending.value,

@@ -6,6 +6,7 @@ from collections.abc import Mapping
 from typing import Any
 
 from lakelog.api.binding.lake_context import LakeContext
+from lakelog.api.operations.topics import configuration
 from lakelog.errors import InvalidConfig
 from lakelog.latest import derived_views, silver
 from lakelog.model.arguments import validate_settings
@@ -48,7 +49,7 @@ def configure_lake(context: LakeContext, settings: Mapping[str, Any]) -> None:
     new_defaults = {name: text for name, text in merged.items() if settings.get(name, text) is not None}
     TopicConfig({}, new_defaults).check()
     for topic in context.open_all(context.open_topic):
-        topic.require_whole_for(new_defaults)
+        configuration.validate_lake_defaults(topic, new_defaults)
     context.table.set_defaults({name: parsed.get(name) for name in settings})
     if "/" not in context.root and any(SETTINGS[name].lake_name in settings for name in derived_views.SETTINGS):
         for topic in context.open_all(context.open_topic):

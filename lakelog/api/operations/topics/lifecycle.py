@@ -9,9 +9,11 @@ from collections.abc import Mapping, Sequence
 from contextlib import AbstractContextManager
 from typing import Any
 
+from lakelog.api.binding.context import TopicContext
+from lakelog.api.binding.decorator import operation
 from lakelog.api.binding.lake_context import LakeContext
+from lakelog.api.operations.snapshots import take_snapshot
 from lakelog.api.operations.topics import inheritance, side_topics, upgrading
-from lakelog.api.topic import Topic
 from lakelog.errors import Conflict, Damaged, InvalidConfig, InvalidRequest, NotFound, TopicNotFound
 from lakelog.ingest.inputs.inference import combine_settings, infer_topic
 from lakelog.maintenance import create, delete
@@ -51,7 +53,7 @@ def create_topic(
     unregistered: dict[str, str] | None = None,
     adopted: TableRef | None = None,
     properties: Mapping[str, str] | None = None,
-) -> Topic:
+) -> TopicContext:
     """Create a topic with its log, latest table and views.
 
     With ``unregistered``, the topic's id is added there, for a caller that registers several topics in one commit. A
@@ -123,7 +125,7 @@ def create_topic(
         topic = context.open_topic(name)
     if HAS_REPLACED_ROWS in inherited.properties:
         replaced_rows.take_over(topic.log)
-    is_same = (topic.types, topic.partitions, topic._context.settings) == (types, partitions, stored)
+    is_same = (topic.types, topic.partitions, topic.settings) == (types, partitions, stored)
     if unregistered is not None and (created or (is_same and context.get_registered_uuid(name) is None)):
         create.complete(topic.log, now=context.clock())
         unregistered[name] = topic.uuid
@@ -161,7 +163,7 @@ def _require_mergeable_names(context: LakeContext, topic: str, settings: TopicCo
             columns.require_mergeable_names(context.spark, topic, table, names)
 
 
-def _finish_deletion(context: LakeContext, topic: Topic) -> bool:
+def _finish_deletion(context: LakeContext, topic: TopicContext) -> bool:
     """Complete an interrupted deletion of the topic, and return whether there was one."""
     end = scan_log_end(topic.log)
     if end.intent is None or end.intent.operation != DELETE:
@@ -171,7 +173,7 @@ def _finish_deletion(context: LakeContext, topic: Topic) -> bool:
     return True
 
 
-def import_topic(context: LakeContext, directory: str | os.PathLike[str], *, name: str | None) -> Topic:
+def import_topic(context: LakeContext, directory: str | os.PathLike[str], *, name: str | None) -> TopicContext:
     """Create a topic from a directory written by `Topic.export`."""
     path = resolve_root(os.fspath(directory))
     if "/" not in path:
@@ -218,7 +220,7 @@ def _undo_lost_import(context: LakeContext, name: str) -> None:
         create.recover_latest_table(context.open_topic(name).log, now=context.clock())
 
 
-def _complete_topic(context: LakeContext, topic: Topic) -> None:
+def _complete_topic(context: LakeContext, topic: TopicContext) -> None:
     """Create the latest table and views, then register the topic. Idempotent.
 
     For an imported topic, also register the snapshot at which its log starts.
@@ -232,8 +234,8 @@ def _complete_topic(context: LakeContext, topic: Topic) -> None:
             context.table.register_topic(topic.name, topic.uuid)
         raise
     if import_info is not None:
-        upgrading.upgrade_imported(topic._context)
-        topic.snapshot(at=import_info[0])
+        upgrading.upgrade_imported(topic)
+        take_snapshot(topic, at=import_info[0])
     context.table.register_topic(topic.name, topic.uuid)
 
 
@@ -244,6 +246,7 @@ def remove_remains(context: LakeContext, name: str) -> None:
             delete_topic(context, name, dry_run=False, is_replaced=True)
 
 
+@operation
 def delete_topic(
     context: LakeContext, name: str, *, dry_run: bool, is_replaced: bool = False, keeps_views: bool = False
 ) -> TopicDeleted:

@@ -30,7 +30,7 @@ def build_erasure_properties(topic: TopicContext, *, is_readable: bool = True) -
 
 def delete_for_adoption(lake: LakeContext, name: str) -> None:
     """Delete a topic. The next one of its name inherits its reverted input and its erased keys, and nothing else."""
-    topic = lake.open_topic(name)._context
+    topic = lake.open_topic(name)
     properties = build_erasure_properties(topic)
     try:
         properties |= reverted_input.build_properties(topic.log, topic.read_end(), topic.properties)
