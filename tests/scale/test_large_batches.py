@@ -1,6 +1,7 @@
 """What a batch broadcasts and shuffles, on either side of the broadcast limits, according to Spark's own metrics."""
 
 import contextlib
+import re
 
 import pytest
 
@@ -31,16 +32,24 @@ def record_broadcasts(session):
         count = store.executionsCount()
         return int(store.executionsList(count - 1, 1).head().executionId())
 
+    def to_list(sequence):
+        return [sequence.apply(index) for index in range(sequence.size())]
+
     first = list_executions() + 1
     found = []
     yield found
     for execution in range(first, list_executions() + 1):
         if store.execution(execution).isEmpty():
             continue
-        graph = store.planGraph(execution).makeDotFile(store.executionMetrics(execution))
-        for node in graph.split("<b>BroadcastExchange</b>")[1:]:
-            rows = node.split("tooltip")[0].partition("number of output rows: ")[2]
-            found.append(int("".join(filter(str.isdigit, rows.split("<")[0].split('"')[0])) or 0))
+        nodes = to_list(store.planGraph(execution).allNodes())
+        broadcasts = [node for node in nodes if node.name() == "BroadcastExchange"]
+        if not broadcasts:
+            continue
+        # Py4J would pass a small key as an Integer, which matches no Long.
+        values = dict(re.findall(r"(\d+) -> ([\d,]+)\|", store.executionMetrics(execution).mkString("", "|", "|")))
+        for node in broadcasts:
+            (rows,) = (metric for metric in to_list(node.metrics()) if metric.name() == "number of output rows")
+            found.append(int(values.get(str(rows.accumulatorId()), "0").replace(",", "")))
 
 
 @pytest.fixture
