@@ -7,6 +7,7 @@ import pytest
 from deltalake import write_deltalake
 
 from lakelog import InvalidRequest, Lake, NotFound
+from lakelog.api.binding.access import get_context
 from lakelog.comparison import pairing
 from lakelog.comparison.scope import NO_SOURCES
 from lakelog.comparison.verdict import judge
@@ -183,7 +184,9 @@ def test_no_side_is_broadcast_however_small_spark_estimates_it(lake, spark, tmp_
 
     def count_broadcasts(version):
         plans.clear()
-        verdict = judge(topic.log, {}, table, version=version, scope=NO_SOURCES, is_trial=True, is_loaded=True)
+        verdict = judge(
+            get_context(topic).log, {}, table, version=version, scope=NO_SOURCES, is_trial=True, is_loaded=True
+        )
         assert (verdict.disagreements, len(verdict.edits.found)) == ({"wrote": 1}, version)
         return "".join(plans).count("BroadcastHashJoin")
 

@@ -7,6 +7,7 @@ import datetime
 import pytest
 
 from lakelog import InvalidRecords, Lake
+from lakelog.api.binding.access import get_context
 from lakelog.checks.adopted_keys import WARNING
 
 pytestmark = pytest.mark.long
@@ -48,7 +49,7 @@ def test_an_import_keeps_the_adopted_version_and_the_comments(lake, spark, tmp_p
     lake.topic("t").configure(value="at TIMESTAMP COMMENT 'Last change'")
     lake.topic("t").export(tmp_path / "export")
     imported = lake.import_topic(tmp_path / "export", name="imported")
-    assert imported.log.comments == {"at": "Last change"}
+    assert get_context(imported).log.comments == {"at": "Last change"}
     assert Lake(lake.root).topic("imported").append(build_batch(10)).warnings == {WARNING: 1}
 
 

@@ -159,7 +159,7 @@ def test_first_log_defines_topic(lake: Lake) -> None:
     assert topic.merge().inserted == 1
     assert (topic.partitions, [tuple(row)[:2] for row in topic.latest().collect()]) == (2, [("a", "b")])
     before = read_versions(lake.root, "t")
-    create.complete(topic.log, now=2)
+    create.complete(get_context(topic).log, now=2)
     assert read_versions(lake.root, "t") == before
     # A rebuild adopts a latest table copied from another topic.
     other = lake.create_topic("other", key="BINARY", value="n INT", settings={"snapshot.retention.ms": 3600000})
@@ -197,7 +197,7 @@ def test_create_reports_leftover_files(lake: Lake) -> None:
         lake.create_topic("t")
     table_properties.change(lake.spark, lake.topic("t").silver, {table_properties.IDENTITY: None})
     with pytest.raises(InvalidRequest, match=r"t/silver, which already exists and does not belong to lakelog"):
-        create.complete(lake.topic("t").log, now=1)
+        create.complete(get_context(lake.topic("t")).log, now=1)
 
 
 @pytest.mark.long

@@ -8,6 +8,7 @@ from typing import TYPE_CHECKING, Any
 
 import pytest
 
+from lakelog.api.binding.access import get_context
 from lakelog.errors import Conflict, Damaged, InvalidConfig, InvalidRequest, TopicNotFound
 from lakelog.latest import upsert
 from lakelog.log import guard
@@ -171,7 +172,7 @@ def test_other_tables_and_files_in_the_topics_directory_stay(lake: Lake) -> None
     for name in ("incoming", "snapshot_may", unused):
         (folder / name).mkdir()
         (folder / name / "1.csv").write_text("id\n1\n")
-    assert maintain.drop_unused_copies(sales.log) == [unused]
+    assert maintain.drop_unused_copies(get_context(sales).log) == [unused]
     for name in (unused, "quarantine"):
         shutil.copytree(folder / "silver", folder / name)
     lake.delete_topic("sales")

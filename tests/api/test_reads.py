@@ -11,6 +11,7 @@ from pathlib import Path
 import pytest
 
 from lakelog import Conflict, InvalidRequest, Lake, Refused
+from lakelog.api.binding.access import get_context
 from lakelog.errors import IncompleteHistoryWarning
 from lakelog.latest.key_filter import KeyFilter
 from lakelog.log import state
@@ -52,10 +53,10 @@ def create_tiers(lake, config=None):
 
 def begin_restore(topic):
     """Record a restore's intent, and return a function that withdraws it."""
-    end, intent = read_log_end(topic.log), Intent(RESTORE, "restore")
+    end, intent = read_log_end(get_context(topic).log), Intent(RESTORE, "restore")
     states = {0: end.tails[0].state.next(intent.id, intent=intent)}
-    assert state.change_state(topic.log, end, states, "intent", now=topic.clock())
-    return lambda: state.complete_intent(topic.log, intent, now=topic.clock())
+    assert state.change_state(get_context(topic).log, end, states, "intent", now=get_context(topic).clock())
+    return lambda: state.complete_intent(get_context(topic).log, intent, now=get_context(topic).clock())
 
 
 @pytest.fixture(scope="module")

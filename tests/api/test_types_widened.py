@@ -9,6 +9,7 @@ from typing import TYPE_CHECKING, Any, cast
 import pytest
 from pyspark.sql.types import LongType, StructType
 
+from lakelog.api.binding.access import get_context
 from lakelog.cli.console.status import print_status
 from lakelog.errors import InvalidConfig, LogIncomplete
 from lakelog.latest import evolution
@@ -162,9 +163,11 @@ def test_rule_change_requires_complete_log(lake: Lake) -> None:
     topic = lake.create_topic("t", key="STRING", value="STRING")
     topic.append([{"key": "a", "value": "1", "timestamp": 5}, {"key": "a", "value": "2", "timestamp": 4}])
     topic.merge()
-    end = read_log_end(topic.log)
+    end = read_log_end(get_context(topic).log)
     # Mark the log as cleaned.
-    assert change_state(topic.log, end, {0: end.tails[0].state.next("x", cleaned=1)}, "clean", now=lake.clock())
+    assert change_state(
+        get_context(topic).log, end, {0: end.tails[0].state.next("x", cleaned=1)}, "clean", now=lake.clock()
+    )
     before = read_versions(lake.root, "t") | read_versions(lake.root, "_lakelog")
     with pytest.raises(LogIncomplete, match="records below offset 1 were removed"):
         lake.configure({"log.cleaner.compaction.strategy": "timestamp"})
@@ -224,12 +227,12 @@ def test_concurrent_type_change_is_revalidated(lake: Lake, monkeypatch: pytest.M
         "d": (1 << 40, None, 5),
     }
     # An impossible pending change, left by an older version, is abandoned.
-    end = read_log_end(topic.log)
+    end = read_log_end(get_context(topic).log)
     impossible = Intent(
         "configure", "x", {"value": StructType().add("value", StructType().add("v", LongType())).jsonValue()}
     )
     states = {index: tail.state.next("x", intent=impossible) for index, tail in end.tails.items()}
-    assert change_state(topic.log, end, states, "intent", now=0)
+    assert change_state(get_context(topic).log, end, states, "intent", now=0)
     with pytest.raises(InvalidConfig, match="is missing"):
         topic.append([{"key": "e", "value": {"v": 1}}])
     assert topic.append([{"key": "e", "value": {"v": 1}}]).offsets == {0: (4, 5)}

@@ -7,6 +7,7 @@ from typing import NamedTuple
 import pytest
 
 from lakelog import Lake, LakelogError
+from lakelog.api.binding.access import get_context
 from lakelog.api.operations.appending.bulk_load import BULK_CHECKS
 from lakelog.api.operations.appending.checklist import CHECKS, STATED_ROW_CHECKS
 from lakelog.checks import adopted_keys
@@ -36,7 +37,7 @@ def load(topic, folder, rows, **options):
 
 
 def append_natively(topic, folder, rows, **options):
-    return Lake(topic.root, clock=topic.clock).topic(topic.name).append(rows, **options)
+    return Lake(topic.root, clock=get_context(topic).clock).topic(topic.name).append(rows, **options)
 
 
 def sync(topic, folder, rows):
@@ -90,7 +91,7 @@ def test_each_writer_gives_the_same_warnings_and_rows(topic, tmp_path):
     sync(topic, tmp_path, build_rows([10, 11, 12, 30, 31, 32], 5))
     topic.merge()
     topic.erase(keys=[10, 11, 12])
-    adopted_keys.record_newest_version(topic.log)
+    adopted_keys.record_newest_version(get_context(topic).log)
     for index, write in enumerate([append, load, append_natively]):
         rows = [*build_rows([10 + index, 20 + index], 5), *build_rows([40 + index], 4)]
         warnings = dict(write(topic, tmp_path, rows).warnings)

@@ -11,6 +11,7 @@ import pytest
 from pyspark.sql import SparkSession
 
 from lakelog import Lake, Topic
+from lakelog.api.binding.access import get_context
 from tests.conftest import NOON, CliResult, Clock
 from tests.quality.folders import make_metric_rule, rows, write
 from tests.tables import read_versions, write_lines
@@ -40,7 +41,7 @@ def orders(spark: SparkSession, tmp_path: Path, monkeypatch: pytest.MonkeyPatch)
 
 @pytest.mark.long
 def test_gate_failure_exits_with_3(orders: Topic, cli: Cli, tmp_path: Path) -> None:
-    before = read_versions(orders.log.root, "orders")
+    before = read_versions(get_context(orders).log.root, "orders")
     bad = write_lines(tmp_path / "bad.ndjson", '{"key": "c", "value": 3}', '{"key": "d", "value": -4}')
     refused = cli(f"append orders {bad} --json")
     report = json.loads(refused.out)
@@ -60,13 +61,13 @@ def test_gate_failure_exits_with_3(orders: Topic, cli: Cli, tmp_path: Path) -> N
     write(tmp_path / "suites", "orders", append=[rows("positive", "_tombstone OR valeu > 0", "warning")])
     broken = json.loads(cli(f"append orders {bad} --json").out)
     assert (broken["error"], broken["outcome"], broken["rules"]) == ("GATE_BROKEN", "broken", ["positive"])
-    assert read_versions(orders.log.root, "orders") == before
+    assert read_versions(get_context(orders).log.root, "orders") == before
 
 
 @pytest.mark.long
 def test_accept_rejected_merge(orders: Topic, cli: Cli) -> None:
     orders.append([{"key": key, "tombstone": True} for key in "ab"])
-    before = read_versions(orders.log.root, "orders")
+    before = read_versions(get_context(orders).log.root, "orders")
     refused = cli("merge orders --json")
     report = json.loads(refused.out)
     assert (refused.code, report["error"], report["rules"], report["keys"]) == (
@@ -81,7 +82,7 @@ def test_accept_rejected_merge(orders: Topic, cli: Cli) -> None:
         assert (answer.code, "requires exactly one topic and a --reason" in answer.err) == (2, True)
     unknown = cli("merge orders --accept nothing --reason x --json")
     assert (unknown.code, json.loads(unknown.out)["error"]) == (5, "RUN_NOT_FOUND")
-    assert read_versions(orders.log.root, "orders") == before
+    assert read_versions(get_context(orders).log.root, "orders") == before
     accepted = cli(f"merge orders --accept {report['run'][:8]} --reason 'the shop closed'")
     assert (accepted.code, accepted.out) == (
         0,

@@ -8,6 +8,7 @@ from typing import Any
 import pytest
 
 from lakelog import Lake, Topic
+from lakelog.api.binding.access import get_context
 from lakelog.compaction import clean, version_retention
 from lakelog.compaction import rewrite as cleaner_rewrite
 from lakelog.errors import Conflict
@@ -96,7 +97,7 @@ def test_one_commit_rewrites_several_partitions(lake: Lake, monkeypatch: pytest.
     )
     looked_at = [
         row["version"] - json.loads(row["userMetadata"])["checked"]
-        for row in tables.read_history(topic.spark, topic.log.table, 3)
+        for row in tables.read_history(topic.spark, get_context(topic).log.table, 3)
     ]
     assert looked_at == [1, 1, 1], "each commit marks the previous one as checked"
     fill_segments(topic, "b")

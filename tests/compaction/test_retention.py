@@ -5,6 +5,7 @@ from __future__ import annotations
 import pytest
 
 from lakelog import Lake
+from lakelog.api.binding.access import get_context
 from lakelog.compaction import truncate
 from lakelog.errors import InvalidRequest, OffsetOutOfRange, Refused
 from lakelog.log import state
@@ -208,12 +209,12 @@ def test_dry_run_leaves_operation_pending(lake: Lake) -> None:
     topic = lake.create_topic("t", key="STRING", settings={"cleanup.policy": "compact,delete"})
     topic.append([{"key": "ann", "value": b"1"}, {"key": "bob", "value": b"1"}])
     topic.merge()
-    end = read_log_end(topic.log, pin=True)
+    end = read_log_end(get_context(topic).log, pin=True)
     assert state.change_state(
-        topic.log, end, {0: end.tails[0].state.next("b", intent=Intent(TRUNCATE, "i"))}, "intent", now=0
+        get_context(topic).log, end, {0: end.tails[0].state.next("b", intent=Intent(TRUNCATE, "i"))}, "intent", now=0
     )
     before = read_versions(lake.root, "t")
     assert topic.delete_records(0, 1, dry_run=True).records == 1
     assert topic.erase("ann", dry_run=True).removed["log"] == 1
-    intent = read_log_end(topic.log).intent
+    intent = read_log_end(get_context(topic).log).intent
     assert (read_versions(lake.root, "t"), intent and intent.id) == (before, "i")

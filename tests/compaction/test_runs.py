@@ -9,6 +9,7 @@ import pytest
 from pyarrow import parquet
 
 from lakelog import Lake
+from lakelog.api.binding.access import get_context
 from lakelog.compaction import clean, expiry
 from lakelog.metadata import segments
 from lakelog.metadata.log_rows import open_log
@@ -42,7 +43,7 @@ def test_runs_wait_for_the_lag_and_keep_the_files_of_a_first_load(lake, clock, m
     topic = lake.create_topic("t", key="INT", value="INT", settings={**CONFIG, "maintenance.interval.ms": 0})
     native = Lake(lake.root, clock=clock).topic("t")
     native.append([{"key": key, "value": key} for key in range(100)])
-    untouched = set(open_log(topic.log).files())
+    untouched = set(open_log(get_context(topic).log).files())
     native.append([{"key": key, "value": key} for key in range(100, 140)])
     native.append([{"key": 120, "value": 0}, {"key": 139, "value": None}])
 
@@ -55,7 +56,7 @@ def test_runs_wait_for_the_lag_and_keep_the_files_of_a_first_load(lake, clock, m
     clock.tick(DAY)
     assert (run_clean(lake), read_offsets(native)) == ("nothing-dirty", kept[:-1])
 
-    assert untouched <= set(open_log(topic.log).files())
+    assert untouched <= set(open_log(get_context(topic).log).files())
     status = native.status()
     assert (status.records, status.live, status.tombstones) == (139, 139, 0)
     assert native.ends() == {0: 142}
@@ -104,7 +105,9 @@ def test_only_files_with_a_batch_row_are_opened_for_the_status(lake, spark, cloc
     options = {"dataChange": "false", "maxRecordsPerFile": 100, "replaceWhere": "segment = 0"}
     rows.write.format("delta").mode("overwrite").options(**options).save(str(folder))
     topic.append([{"key": 0, "value": 1}])
-    files = [Path(unquote(urlparse(uri).path)) for uri in open_log(topic.log).files() if "segment=0" in uri]
+    files = [
+        Path(unquote(urlparse(uri).path)) for uri in open_log(get_context(topic).log).files() if "segment=0" in uri
+    ]
     without_batch_row = [file for file in files if parquet.ParquetFile(file).read()["control"].null_count == 100]
     assert len(without_batch_row) >= 9
     for file in without_batch_row:

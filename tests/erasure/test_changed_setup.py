@@ -3,6 +3,7 @@
 import pytest
 
 from lakelog import LakelogWarning
+from lakelog.api.binding.access import get_context
 from lakelog.checks.erased_records import MAY_BE_NEW
 from lakelog.erasure.old_files import HAS_FEED, describe_old_files
 from lakelog.ingest.messages.decoding import Decoding
@@ -37,7 +38,7 @@ def test_receipt_names_former_tables_and_a_renamed_source_keeps_old_messages_out
     assert [row["id"] for row in topic.latest(fresh=True).collect()] == ["b"]
 
     for select in (None, "id, n + 1 AS n", "* EXCEPT (n), n + 1 AS n"):
-        assert Reshaping(RowMapping.of(select), None, None).keeps_key(topic.log, topic.log)
+        assert Reshaping(RowMapping.of(select), None, None).keeps_key(get_context(topic).log, get_context(topic).log)
     with pytest.warns(LakelogWarning, match="2 erased keys, which copy may not recognize"):
         lake.copy_topic("t", "copy", select="upper(id) AS id, n")
 

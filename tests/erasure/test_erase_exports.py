@@ -11,6 +11,7 @@ import pyarrow.parquet
 import pytest
 
 from lakelog import Conflict, Damaged, Lake, OffsetOutOfRange, Position, Topic
+from lakelog.api.binding.access import get_context
 from lakelog.latest.erasure.erased import build_key_digest_sql
 from lakelog.maintenance.transfer import export_registry, manifest
 from tests.compaction.topics import append, read_people
@@ -139,7 +140,7 @@ def test_failed_export_rewrite_is_reported_and_retried(
 @pytest.mark.long
 def test_erasure_does_not_hide_damage(lake: Lake, tmp_path: Path) -> None:
     """The key is only in the silver part, so this covers damage in a rewritten part and in an untouched one."""
-    log = lake.create_topic("people", key="STRING", value="STRING").log
+    log = get_context(lake.create_topic("people", key="STRING", value="STRING")).log
     export = tmp_path / "export"
 
     def write(name: str, *names: str) -> None:

@@ -5,6 +5,7 @@ from __future__ import annotations
 import pytest
 
 from lakelog import Lake, Topic
+from lakelog.api.binding.access import get_context
 from lakelog.maintenance import maintain
 from lakelog.metadata import snapshot_registry
 from tests.compaction.topics import DAY, append, read_people
@@ -46,7 +47,7 @@ def test_unregistered_copy_is_reported_and_dropped(mine: Lake, clock: Clock, mon
     mine.create_topic(others[1], key="STRING", value="STRING")
     with monkeypatch.context() as patch:
         patch.setattr(snapshot_registry, "register_copy", lambda *args: False)
-        assert maintain.promote(topic.log, now=clock.now) == []
+        assert maintain.promote(get_context(topic).log, now=clock.now) == []
     (lost,) = set(read_copy_keys(topic)) - set(others)
 
     assert topic.erase("ann").snapshots == ["s"]
@@ -72,7 +73,7 @@ def test_unregistered_copy_is_reported_and_dropped(mine: Lake, clock: Clock, mon
         topic.snapshot("t", keep="90 days")
         append(topic, bob="b2")
         topic.merge()
-        assert maintain.promote(topic.log, now=clock.now) == []
+        assert maintain.promote(get_context(topic).log, now=clock.now) == []
     assert len(read_copy_keys(topic)) == 4
     mine.delete_topic("people")
     assert set(read_copy_keys(topic)) == set(others), "deleting the topic drops all its copies"

@@ -8,6 +8,7 @@ import pyarrow.parquet
 import pytest
 
 from lakelog import Lake
+from lakelog.api.binding.access import get_context
 from lakelog.cli.console.erasure import print_erased
 from lakelog.erasure import commit_files, erase, old_files, receipt
 from lakelog.ingest.inputs.keys import parse_key
@@ -54,15 +55,17 @@ def test_deletion_vectors_and_long_retention_in_a_catalog(spark, tmp_path, clock
     )
     topic.append([{"key": key, "value": "v"} for key in ("ann", "bob")])
     records = spark.table(topic.bronze.sql()).filter("control IS NULL")
-    quarantine.add_removed(topic.log, records, [], reason=quarantine.RESTORED, source="test", now=clock.now)
-    table_properties.change(spark, topic.log.quarantine, {"delta.enableDeletionVectors": "true"})
+    quarantine.add_removed(
+        get_context(topic).log, records, [], reason=quarantine.RESTORED, source="test", now=clock.now
+    )
+    table_properties.change(spark, get_context(topic).log.quarantine, {"delta.enableDeletionVectors": "true"})
     retentions = ("delta.logRetentionDuration", "delta.deletedFileRetentionDuration")
     table_properties.change(spark, topic.bronze, dict.fromkeys(retentions, "interval 365 days"))
     abandoned = Path(tmp_path, f"lakelog-{clock.now}-{'0' * 32}")
     abandoned.mkdir()
 
     def read_live_files():
-        files = tables.read(spark, topic.log.quarantine).inputFiles()
+        files = tables.read(spark, get_context(topic).log.quarantine).inputFiles()
         return {key for file in files for key in pyarrow.parquet.read_table(strip_file_scheme(file))["key"].to_pylist()}
 
     # No file is old enough by Delta's clock.
@@ -83,7 +86,7 @@ def test_deletion_vectors_and_long_retention_in_a_catalog(spark, tmp_path, clock
         f"old files of {topic.bronze}": 365,
         f"old files of {topic.silver}": 30,
         f"commit files of {topic.silver}": 30,
-        f"old files of {topic.log.quarantine}": 7,
+        f"old files of {get_context(topic).log.quarantine}": 7,
         "old files of the lake's runs": 7,
     }, "the retention counts from the purge"
 
@@ -157,4 +160,4 @@ def test_column_mapping_and_restore_under_a_path(lake, clock, monkeypatch):
     stored = str([pyarrow.parquet.ParquetFile(strip_file_scheme(file)).read().to_pylist() for file in files])
     assert "'bob'" in stored and "'ann'" not in stored
     (erasure,) = erased.read_erasures(lake.spark, lake.root, topic.uuid)
-    assert erased.read_purge_times(topic.log, [erasure.id]) == [clock.now - DAY, clock.now]
+    assert erased.read_purge_times(get_context(topic).log, [erasure.id]) == [clock.now - DAY, clock.now]

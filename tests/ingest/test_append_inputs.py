@@ -18,6 +18,7 @@ from pyspark.sql import functions as F
 from pyspark.sql.types import StringType
 
 from lakelog import InvalidRecords, InvalidRequest, Lake, NotFound
+from lakelog.api.binding.access import get_context
 from lakelog.ingest.inputs.opening import parse_request
 from lakelog.ingest.staging import spark as staging
 from lakelog.model.records import Types
@@ -263,7 +264,7 @@ def test_repeated_file_is_appended_once(shared_lake: Lake, tmp_path: Path) -> No
     rows = packed.rows.unionAll(parse_request(shared_lake.spark, [x], None, topic.types).rows).coalesce(1)
     rows = rows.withColumn("row_order", F.monotonically_increasing_id())
     with pytest.raises(InvalidRequest, match=r"/x\.ndjson: the file is named more than once"):
-        staging.stage_request(topic.log, replace(packed, rows=rows), NOON)
+        staging.stage_request(get_context(topic).log, replace(packed, rows=rows), NOON)
 
 
 @pytest.mark.long

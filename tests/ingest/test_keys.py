@@ -10,6 +10,7 @@ import pytest
 from pyspark.sql import functions as F
 
 from lakelog import Lake
+from lakelog.api.binding.access import get_context
 from lakelog.erasure.targets import KeyDigests
 from lakelog.ingest.inputs import keys
 from lakelog.latest.erasure import erased
@@ -46,7 +47,7 @@ def new_york(monkeypatch: pytest.MonkeyPatch) -> Iterator[None]:
 @pytest.mark.long
 def test_keys_of_every_type_match(lake: Lake, new_york: None) -> None:
     """Includes a TIMESTAMP_NTZ in the daylight saving gap, and an instant that is in year 0 in local time."""
-    log = lake.create_topic("t", key="STRING", value="INT").log
+    log = get_context(lake.create_topic("t", key="STRING", value="INT")).log
     fields = {
         f"f{n}": (kind, sql, value) for n, (kind, sql, value) in enumerate([*EVERY_TYPE, ("STRING", "NULL", None)])
     }

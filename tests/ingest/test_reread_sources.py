@@ -9,6 +9,7 @@ import pyarrow
 import pytest
 from pyarrow import parquet
 
+from lakelog.api.binding.access import get_context
 from lakelog.errors import Damaged, Refused
 from lakelog.ingest.inputs.opening import parse_request
 from lakelog.ingest.staging import spark as staging
@@ -27,7 +28,7 @@ def _replace_file(path: Path, records: int) -> None:
 
 def _append_while_replaced(topic: Topic, path: Path, records: int) -> Any:
     """Replace the first input file between staging and the write."""
-    log = topic.log
+    log = get_context(topic).log
     batch = staging.stage_request(
         log, parse_request(topic.spark, [str(path), str(path.with_name("b.parquet"))], None, topic.types), 1
     )
@@ -59,7 +60,7 @@ def test_file_that_lost_records_is_reported_and_recoverable(lake: Lake, tmp_path
     with pytest.raises(Damaged, match="lost records") as caught:
         _append_while_replaced(topic, path, 2)
     assert (caught.value.details["expected"], caught.value.details["actual"]) == (7, 6)
-    lake.spark.sql(f"RESTORE TABLE {topic.log.table.sql()} TO VERSION AS OF 0")
+    lake.spark.sql(f"RESTORE TABLE {get_context(topic).log.table.sql()} TO VERSION AS OF 0")
     with pytest.raises(Damaged, match="restored manually"):
         topic.append([{"key": "x"}])
     assert (topic.repair().epoch, topic.ends()) == (1, {0: 0})
@@ -82,18 +83,20 @@ def test_file_with_changed_partitions_is_rejected(lake: Lake, tmp_path: Path) ->
 
     path, _ = write("a.parquet", [0, 0, 1]), write("b.parquet", [1])
     batch = staging.stage_request(
-        topic.log, parse_request(topic.spark, [str(path), str(path.with_name("b.parquet"))], None, topic.types), 1
+        get_context(topic).log,
+        parse_request(topic.spark, [str(path), str(path.with_name("b.parquet"))], None, topic.types),
+        1,
     )
     before = read_versions(lake.root, topic.name)
     write("a.parquet", [1, 0, 1])
     with pytest.raises(Refused, match="the source changed during the append"):
         bronze.append(
-            topic.log,
+            get_context(topic).log,
             batch,
             batch_id="b",
             now=1,
             conditions=bronze.AppendConditions(),
-            captured=read_log_end(topic.log),
+            captured=read_log_end(get_context(topic).log),
         )
     assert read_versions(lake.root, topic.name) == before
 

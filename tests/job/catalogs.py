@@ -9,6 +9,7 @@ from dataclasses import dataclass
 from pathlib import Path
 
 from lakelog import Lake
+from lakelog.api.binding.access import get_context
 from lakelog.publishing import target
 from lakelog.sources.configured import DirectorySource
 from lakelog.storage import commit_cache
@@ -74,4 +75,4 @@ class Orders:
         return [step.step for step in self.report.steps if step.outcome == "done"]
 
     def read_published(self):
-        return dict(map(tuple, self.lake.spark.table(target.locate(self.topic.log).sql()).collect()))
+        return dict(map(tuple, self.lake.spark.table(target.locate(get_context(self.topic).log).sql()).collect()))

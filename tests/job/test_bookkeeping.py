@@ -149,7 +149,10 @@ def test_small_files_of_the_quarantine_are_combined(lake, tmp_path, monkeypatch)
     for key in "ab":
         topic.append([make_record(key, -1)])
     monkeypatch.setattr(small_files, "MIN_SMALL_FILES", 2)
-    assert small_files.combine_small_files(topic.log, get_context(topic).prepare_write())["quarantine"][1] == 1
+    assert (
+        small_files.combine_small_files(get_context(topic).log, get_context(topic).prepare_write())["quarantine"][1]
+        == 1
+    )
     assert topic.quarantined().count() == 2
 
 

@@ -12,6 +12,7 @@ from pyspark.sql.types import ArrayType, IntegerType, LongType
 
 from jobs import apply, run
 from lakelog import Conflict, GateFailed, InvalidConfig, TopicNotFound
+from lakelog.api.binding.access import get_context
 from lakelog.model.widening import build_struct, order_fields
 from lakelog.project.settings import Settings, load
 from tests.tables import read_versions
@@ -84,7 +85,7 @@ def test_apply_updates_and_never_deletes(lake, toml, cli):
     assert preview.endswith("kept: tombstone.strict=true, silver.buckets=1, value.item\n")
     assert read_versions(lake.root, "parts") == versions
     assert cli("apply").out == preview.replace("would update", "updated")
-    log = lake.topic("parts").log
+    log = get_context(lake.topic("parts")).log
     assert log.types.value.simpleString() == "struct<item:string,qty:bigint,note:string>"
     assert (log.config.number("segment.ms"), log.config.flag("tombstone.strict")) == (5, True)
     assert json.loads(cli("apply --json").out)["topics"][0]["action"] == "none"

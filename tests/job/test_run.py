@@ -330,7 +330,7 @@ def test_snapshot_and_clean_failures(lake: Lake, clock: Clock, monkeypatch: pyte
     clock.tick(DAY // 2)
     topic.append([{"key": "b", "value": "1"}])
     assert topic.merge().snapshot is None
-    assert take.take_missed_snapshot(topic.log, now=clock.now + 2 * DAY) is None
+    assert take.take_missed_snapshot(get_context(topic).log, now=clock.now + 2 * DAY) is None
 
 
 @pytest.mark.long

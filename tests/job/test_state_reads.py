@@ -77,7 +77,7 @@ def test_values_that_are_handed_on_equal_those_in_the_tables(catalog, clock, tmp
     catalog.create_topic("orders", key="id BIGINT", value="status STRING", partitions=2, settings={"segment.ms": 5000})
     orders = Orders(catalog, tmp_path)
     source = DirectorySource(str(tmp_path))
-    log = orders.topic.log
+    log = get_context(orders.topic).log
 
     def read_state():
         end = read_log_end(log, pin=True)

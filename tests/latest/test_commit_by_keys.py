@@ -10,6 +10,7 @@ from pathlib import Path
 import pytest
 
 from lakelog import Conflict, Damaged, Lake
+from lakelog.api.binding.access import get_context
 from lakelog.latest import compare, upsert
 from lakelog.model.spark_functions import F
 from lakelog.storage import replace_on, statement, tables
@@ -54,7 +55,7 @@ def topic(request, spark, tmp_path, monkeypatch):
 
 
 def overtake(topic):
-    other = Lake(topic.spark, topic.log.root).topic("t")
+    other = Lake(topic.spark, get_context(topic).log.root).topic("t")
     other.append([{"id": 1, "rev": 3}, {"id": 3, "rev": 3}])
     assert other.merge().records == 3
 
@@ -114,7 +115,7 @@ def test_a_merge_during_the_transaction_conflicts_without_a_lock(topic, monkeypa
 @pytest.mark.integration
 @pytest.mark.long
 def test_a_kill_between_the_deletes_and_the_inserts_loses_no_row(topic):
-    command = [sys.executable, "-c", MERGE_IN_ANOTHER_PROCESS, topic.log.root]
+    command = [sys.executable, "-c", MERGE_IN_ANOTHER_PROCESS, get_context(topic).log.root]
     victim = subprocess.Popen(command, env=build_environment(), start_new_session=True)
     try:
         wait_until(

@@ -5,6 +5,7 @@ from pathlib import Path
 import pytest
 
 from lakelog import Damaged, Lake
+from lakelog.api.binding.access import get_context
 from lakelog.latest.merge import MergeOptions, StaleMerge, commit_merge, plan_merge
 from lakelog.storage import tables
 from lakelog.storage.local_tables import READER_VARIABLE
@@ -21,7 +22,7 @@ def write(topic, *keys):
 
 
 def plan(topic):
-    return plan_merge(topic.log, MergeOptions(), now=topic.clock(), known=None)
+    return plan_merge(get_context(topic).log, MergeOptions(), now=get_context(topic).clock(), known=None)
 
 
 @pytest.mark.long
@@ -51,7 +52,7 @@ def test_skipped_files_stop_the_merge(lake, monkeypatch, reader):
             plan(topic)
         planned = plan(topic)
         with take_away(stored), pytest.raises(Damaged, match="only a part of 3 stored rows"):
-            commit_merge(topic.log, planned)
+            commit_merge(get_context(topic).log, planned)
 
     assert topic.merge().version == version + 1
     assert sorted(row["key"] for row in topic.latest().collect()) == [1, 2, 3, 4, 5]
@@ -67,7 +68,7 @@ def test_rows_that_another_commit_removed_are_no_damage(lake):
     tables.merge(lake.spark.range(2, 3), topic.silver, on="t.key = s.id", clauses="WHEN MATCHED THEN DELETE")
 
     with pytest.raises(StaleMerge):
-        commit_merge(topic.log, planned)
+        commit_merge(get_context(topic).log, planned)
     assert topic.merge().inserted == 1
 
 

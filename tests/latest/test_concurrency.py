@@ -10,6 +10,7 @@ from typing import TYPE_CHECKING, Any
 
 import pytest
 
+from lakelog.api.binding.access import get_context
 from lakelog.errors import Conflict, Damaged, LogIncomplete, VersionMismatch
 from lakelog.latest import merge, rebuild, upsert
 from lakelog.log import bronze, guard
@@ -81,7 +82,7 @@ def test_merges_of_different_partitions_both_finish(lake: Lake, monkeypatch: pyt
     merged = topic.merge(max_records=1)
     assert answers["other"].to_offsets == {0: 1, 1: 2}, "the other merge advanced only partition 1"
     assert merged.to_offsets == {0: 2, 1: 2}
-    assert read_progress(topic.log).marks == read_stored_progress(lake.spark, topic.silver).marks, (
+    assert read_progress(get_context(topic).log).marks == read_stored_progress(lake.spark, topic.silver).marks, (
         "the metadata matches the rows"
     )
     topic.append([make_record("d", 0), make_record("d", 1)])
@@ -94,7 +95,7 @@ def test_merges_of_different_partitions_both_finish(lake: Lake, monkeypatch: pyt
 def test_control_rows_override_stale_metadata(lake: Lake) -> None:
     """Older releases could write metadata that lags behind the rows. It must not block merges."""
     topic = lake.create_topic("t", key="STRING", value="STRING", partitions=2)
-    note = read_progress(topic.log).to_commit_metadata()
+    note = read_progress(get_context(topic).log).to_commit_metadata()
     topic.append([make_record("a", 0), make_record("b", 1)])
     topic.merge()
     lake.spark.conf.set("spark.databricks.delta.commitInfo.userMetadata", note or "")
@@ -105,7 +106,7 @@ def test_control_rows_override_stale_metadata(lake: Lake) -> None:
         )
     finally:
         lake.spark.conf.unset("spark.databricks.delta.commitInfo.userMetadata")
-    assert read_progress(topic.log).marks != read_stored_progress(lake.spark, topic.silver).marks
+    assert read_progress(get_context(topic).log).marks != read_stored_progress(lake.spark, topic.silver).marks
     topic.append([make_record("c", 0)])
     assert topic.merge().inserted == 1
     assert read_live(topic) == {"a": "v", "b": "v", "c": "v"}

@@ -9,6 +9,7 @@ import pyarrow
 import pytest
 
 from lakelog import Lake
+from lakelog.api.binding.access import get_context
 from lakelog.errors import InvalidConfig
 from lakelog.latest import period_ids
 from lakelog.model import config, delta_types
@@ -109,7 +110,7 @@ def test_settings_shape_the_view(lake, type_name, open_end):
 
     writer.append(rows)
     assert [row["sk"] for row in read_both(topic)] == ids
-    assert rename_listed_columns(topic.log, {"seq": "n"}) == {"history.columns": "*,-n"}
+    assert rename_listed_columns(get_context(topic).log, {"seq": "n"}) == {"history.columns": "*,-n"}
     if type_name == "DATE":
         topic.configure({"history.columns": "*,-seq,-plan,-changed"})
         assert [row["plan"] for row in read_both(topic)] == ["b"]

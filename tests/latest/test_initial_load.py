@@ -7,6 +7,7 @@ from typing import TYPE_CHECKING, Any
 
 import pytest
 
+from lakelog.api.binding.access import get_context
 from lakelog.latest import fold, initial_load
 from lakelog.latest.compare import compare
 from lakelog.metadata.progress import read_progress
@@ -71,14 +72,20 @@ def test_fast_path_matches_regular_merge(lake: Lake, monkeypatch: pytest.MonkeyP
     version = tables.read_history(lake.spark, topic.bronze, 1)[0]["version"]
     for start, ends in ((first, middle), (middle, topic.ends()), (first, topic.ends())):
         expected = found(
-            lambda low, high: compare(topic.log, fold.rank_range(topic.log, low, high, version), None), start, ends
+            lambda low, high: compare(
+                get_context(topic).log, fold.rank_range(get_context(topic).log, low, high, version), None
+            ),
+            start,
+            ends,
         )
         assert sum(counts["records"] for counts in expected[0].values()) == sum(ends.values()) - sum(start.values())
         for broadcast in (initial_load.BROADCAST_MAX_ROWS, 30, 0):
             monkeypatch.setattr(initial_load, "BROADCAST_MAX_ROWS", broadcast)
             assert (
                 found(
-                    lambda low, high: initial_load.compute_initial_changes(topic.log, low, high, version), start, ends
+                    lambda low, high: initial_load.compute_initial_changes(get_context(topic).log, low, high, version),
+                    start,
+                    ends,
                 )
                 == expected
             ), broadcast
@@ -96,9 +103,9 @@ def test_repeats_are_found_among_integer_keys(lake: Lake, key: str) -> None:
     values = [None, *"a" * len(ids), None]
     version = topic.append([{"key": key, "value": value} for key, value in zip(keys, values, strict=True)]).version
 
-    unique = initial_load.compute_initial_changes(topic.log, {0: 0}, {0: len(ids)}, version)
+    unique = initial_load.compute_initial_changes(get_context(topic).log, {0: 0}, {0: len(ids)}, version)
     assert (unique.counts[0]["inserted"], unique.counts[0]["deleted"]) == (10, 1)
-    repeated = initial_load.compute_initial_changes(topic.log, {0: 0}, topic.ends(), version)
+    repeated = initial_load.compute_initial_changes(get_context(topic).log, {0: 0}, topic.ends(), version)
     assert (repeated.counts[0]["inserted"], repeated.counts[0]["deleted"]) == (9, 2)
     losers = set(range(len(keys))) - {row["offset"] for row in repeated.changes.collect()}
     assert losers == set(map(ids.index, repeats))
@@ -125,7 +132,7 @@ def test_fast_path_is_guarded_in_first_merge_and_rebuild(
     monkeypatch.setattr(tables, "replace", overtaken)
     merged = topic.merge()
     assert (raced, merged.records, merged.version) == ([True, 50], 0, None), "the other merge left nothing to do"
-    assert read_progress(topic.log).totals()["records"] == 50
+    assert read_progress(get_context(topic).log).totals()["records"] == 50
     assert topic.verify().problems == []
 
     topic.append(generate_history(4, keys=30, records=50))

@@ -11,6 +11,7 @@ import pytest
 from deltalake import DeltaTable
 
 from lakelog import Lake
+from lakelog.api.binding.access import get_context
 from lakelog.latest import layout, upsert
 from lakelog.latest.offset_filters import build_offset_filter
 from lakelog.maintenance.clustering import BucketLayout
@@ -31,7 +32,9 @@ def small_files(monkeypatch):
 
 
 def merge_numbers(topic, numbers, value, key="STRING"):
-    rows = topic.log.spark.sql(f"SELECT explode(CAST(split('{' '.join(map(str, numbers))}', ' ') AS ARRAY<BIGINT>)) n")
+    rows = get_context(topic).log.spark.sql(
+        f"SELECT explode(CAST(split('{' '.join(map(str, numbers))}', ' ') AS ARRAY<BIGINT>)) n"
+    )
     topic.append(rows.selectExpr(f"{KEY_SQL[key]} AS key", f"{value} AS value"))
     return topic.merge()
 

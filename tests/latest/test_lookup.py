@@ -4,6 +4,7 @@ import random
 
 import pytest
 
+from lakelog.api.binding.access import get_context
 from lakelog.latest import lookup
 from lakelog.latest.fresh import read_fresh_rows, read_topic_state
 from lakelog.latest.lookup import collect_keys, look_up_rows
@@ -42,9 +43,9 @@ def test_a_lookup_has_the_fresh_rows_of_its_keys(lake, spark, monkeypatch, case)
     def check():
         wanted = spark.sql("SELECT explode(array(0, 3, 3, 4, 5, 6, 7, 8, 9, 10, 11, 30, 31, 32, 33, 34, 99)) AS n")
         wanted = wanted.selectExpr(*fields).selectExpr(f"CAST(struct(*) AS STRUCT<{key}>) AS key")
-        state = read_topic_state(topic.log)
-        expected = read_fresh_rows(topic.log, state).join(wanted, "key", "left_semi").collect()
-        found = look_up_rows(topic.log, state, collect_keys(topic.log, wanted)).collect()
+        state = read_topic_state(get_context(topic).log)
+        expected = read_fresh_rows(get_context(topic).log, state).join(wanted, "key", "left_semi").collect()
+        found = look_up_rows(get_context(topic).log, state, collect_keys(get_context(topic).log, wanted)).collect()
         assert {row.tombstone for row in expected} == {False, True}
         by_place = [{(row.partition, row.offset): row.asDict() for row in rows} for rows in (found, expected)]
         assert len(found) == len(expected) and by_place[0] == by_place[1]

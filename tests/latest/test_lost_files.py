@@ -11,6 +11,7 @@ import pytest
 from pyspark.sql import SparkSession
 
 from lakelog import Damaged, Lake, LogIncomplete, NotFound, Topic
+from lakelog.api.binding.access import get_context
 from lakelog.latest import rebuild
 from lakelog.metadata.tail import read_log_end
 from tests.conftest import CliResult, Clock
@@ -87,11 +88,11 @@ def test_rebuild_recreates_missing_control_rows(lake: Lake) -> None:
 
     # Another writer rebuilds while this one reads the log. Its work must not be undone.
     lost()
-    known = rebuild.read_rebuild_baseline(topic.log)
-    end = read_log_end(topic.log, pin=True)
+    known = rebuild.read_rebuild_baseline(get_context(topic).log)
+    end = read_log_end(get_context(topic).log, pin=True)
     lake.topic("orders").merge(rebuild=True)
     before = read_versions(lake.root, "orders")
-    pending = rebuild.prepare_rebuild(topic.log, end, known, now=lake.clock())
+    pending = rebuild.prepare_rebuild(get_context(topic).log, end, known, now=lake.clock())
     assert (pending.commit(), read_versions(lake.root, "orders")) == (None, before)
 
 

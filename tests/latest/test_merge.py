@@ -9,6 +9,7 @@ from typing import Any
 import pytest
 
 from lakelog import Lake
+from lakelog.api.binding.access import get_context
 from lakelog.latest import fold, upsert
 from lakelog.latest.offset_filters import build_bitmap_filter
 from lakelog.metadata.progress import get_end_positions, read_progress, read_stored_progress
@@ -78,23 +79,25 @@ def test_stale_merge_writes_nothing(lake: Lake) -> None:
     """The guard is part of the statement, so it detects a concurrent merge regardless of cached state."""
     topic = lake.create_topic("t", key="STRING", value="payload STRING, version BIGINT", partitions=2, settings=COLUMN)
     topic.append([{**record, "partition": index % 2} for index, record in enumerate(make_records(("a", 1), ("b", 1)))])
-    before = read_progress(topic.log)
+    before = read_progress(get_context(topic).log)
     merged = topic.merge()
     topic.append([{**make_records(("c", 1))[0], "partition": 0}])
-    end = read_log_end(topic.log)
+    end = read_log_end(get_context(topic).log)
     version = upsert.prepare_upsert(
-        topic.log, before, get_end_positions(end), bronze_version=end.version, now=1
+        get_context(topic).log, before, get_end_positions(end), bronze_version=end.version, now=1
     ).commit()
     assert version is None
     assert tables.read_history(lake.spark, topic.silver, 1)[0]["version"] == merged.version
     assert topic.merge().inserted == 1
     # A different rule or generation at the same offsets also stops it.
-    before = read_progress(topic.log)
+    before = read_progress(get_context(topic).log)
     topic.merge(rebuild=True)
     topic.append([{**make_records(("d", 1))[0], "partition": 1}])
-    end = read_log_end(topic.log)
+    end = read_log_end(get_context(topic).log)
     assert (
-        upsert.prepare_upsert(topic.log, before, get_end_positions(end), bronze_version=end.version, now=1).commit()
+        upsert.prepare_upsert(
+            get_context(topic).log, before, get_end_positions(end), bronze_version=end.version, now=1
+        ).commit()
         is None
     )
     assert topic.merge().inserted == 1
@@ -133,7 +136,7 @@ def test_winners_are_broadcast_only_if_small(lake: Lake, monkeypatch: pytest.Mon
     start = topic.ends()
     topic.append([{"key": key, "value": {"payload": "v" * 100_000, "version": 1}} for key in ("k1", "k1")])
     topic.append([{"key": "k1", "value": {"payload": "0123456789", "version": 9}, "headers": [["name", "four"]]}])
-    folded = fold.rank_range(topic.log, start, topic.ends(), read_log_end(topic.log).version)
+    folded = fold.rank_range(get_context(topic).log, start, topic.ends(), read_log_end(get_context(topic).log).version)
     assert folded.octets == {"key": 2, "value": 10 + 8 + 8}
     assert topic.merge().updated == 1
     assert plans == [True, True, False, True, True]
@@ -180,7 +183,7 @@ def test_commit_metadata_matches_control_rows(lake: Lake) -> None:
     topic = lake.create_topic("t", key="STRING", value="payload STRING, version BIGINT", partitions=2, settings=COLUMN)
     seen = {}
     for number in range(3):
-        noted = read_progress(topic.log)
+        noted = read_progress(get_context(topic).log)
         assert noted.marks == read_stored_progress(lake.spark, topic.silver).marks
         seen[noted.version] = noted.marks
         topic.append(
@@ -191,9 +194,9 @@ def test_commit_metadata_matches_control_rows(lake: Lake) -> None:
         )
         topic.merge(rebuild=number == 1)
     table_properties.change(lake.spark, topic.silver, {"a.user": "was here"})
-    assert read_progress(topic.log).marks == read_stored_progress(lake.spark, topic.silver).marks
+    assert read_progress(get_context(topic).log).marks == read_stored_progress(lake.spark, topic.silver).marks
     lake.spark.sql(f"RESTORE TABLE {topic.silver.sql()} TO VERSION AS OF 1")
-    assert read_progress(topic.log).marks == seen[1]
+    assert read_progress(get_context(topic).log).marks == seen[1]
     assert topic.merge().records == 4
 
 

@@ -9,6 +9,7 @@ from pyspark.errors import AnalysisException
 
 import lakelog
 from lakelog import Conflict, Lake, NotReady
+from lakelog.api.binding.access import get_context
 from lakelog.job.commands.self_test_plans import ROUNDS
 from lakelog.latest import plans
 from lakelog.latest.plans import Plan, Written
@@ -175,7 +176,7 @@ def published(lake):
 
 
 def read_published(topic):
-    return dict(topic.spark.read.format("delta").load(f"{topic.log.root}/t/published").collect())
+    return dict(topic.spark.read.format("delta").load(f"{get_context(topic).log.root}/t/published").collect())
 
 
 @pytest.mark.long
@@ -189,7 +190,7 @@ def test_steps_that_delta_rejects_fall_back_and_the_advice_works(published, cli,
     wrong = writer.append([{"id": 1, "rev": 2}, {"id": 4, "rev": 1}])
 
     with plans.trace_plans() as trace:
-        merged = cli(["--root", topic.log.root, "merge", "t"])
+        merged = cli(["--root", get_context(topic).log.root, "merge", "t"])
         topic.publish()
         assert read_published(topic) == {1: 2, 2: 1, 3: 1, 4: 1}
         topic.revert(wrong, publish=False)

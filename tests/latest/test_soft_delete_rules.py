@@ -9,6 +9,7 @@ from typing import NamedTuple
 import pyarrow
 import pytest
 
+from lakelog.api.binding.access import get_context
 from lakelog.api.operations.appending.parsing import parse_input
 from lakelog.checks.sync import compare_dump
 from lakelog.ingest.inputs.opening import FileOptions, open_input
@@ -297,4 +298,4 @@ def test_the_placeholders_of_a_delete_event_are_no_values(lake, tmp_path):
     options = FileOptions(decode={"key": "debezium", "value": "debezium"})
     settings = {SETTING: "deleted_at", VALUES: SOURCE, "publish.exclude.columns": "deleted_at"}
     topic = lake.create_topic("t", key="id INT", value="seats INT, deleted_at STRING", settings=settings)
-    assert find_whole_rows(topic.log, write_lines(tmp_path, *messages), options) == [1]
+    assert find_whole_rows(get_context(topic).log, write_lines(tmp_path, *messages), options) == [1]

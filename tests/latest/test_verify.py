@@ -11,6 +11,7 @@ import pytest
 from deltalake import DeltaTable
 
 from lakelog import Damaged
+from lakelog.api.binding.access import get_context
 from lakelog.latest.verify import _check_partition
 from lakelog.metadata import inspection
 from lakelog.model.log_state import PartitionState
@@ -134,11 +135,11 @@ def test_log_damage_is_reported(lake: Lake) -> None:
     topic = lake.create_topic("t", key="STRING", value="STRING", partitions=9)
     for keys in ("abc", "de", "f"):
         append_records(topic, *keys)
-    assert inspection.check_log(topic.log) == (54, [])
+    assert inspection.check_log(get_context(topic).log) == (54, [])
     bronze = Path(topic.bronze.path or "")
     before = DeltaTable(str(bronze)).version()
     damage(bronze)
-    assert inspection.check_log(topic.log) == (58, FOUND)
+    assert inspection.check_log(get_context(topic).log) == (58, FOUND)
 
     verified = topic.verify()
     commits = DeltaTable(str(bronze)).version() - before
@@ -180,20 +181,24 @@ def test_missing_records_are_located_above_the_cleaned_offset(lake: Lake) -> Non
             control=json.dumps(control),
         )
     delete_rows(bronze, f"partition IN (1, 2) AND batch = '{first}'")
-    assert inspection.check_log(topic.log)[1] == []
+    assert inspection.check_log(get_context(topic).log)[1] == []
     delete_rows(bronze, 'partition = 1 AND "offset" = 3')
     delete_rows(bronze, f"partition IN (2, 4) AND batch = '{second}'")
     delete_rows(bronze, f"partition = 3 AND batch = '{second}' AND control IS NOT NULL")
-    assert inspection.check_log(topic.log)[1] == [
+    assert inspection.check_log(get_context(topic).log)[1] == [
         "partition 1: 1 record missing from committed batches",
         "partition 2: entire batches are missing (2 offsets)",
         "partition 3: 2 records without a batch row",
         "partition 4: entire batches are missing (1 offset)",
     ]
-    assert inspection.find_missing_ranges(topic.log) == {1: (3, 5), 2: (3, 5), 4: (4, 5)}
+    assert inspection.find_missing_ranges(get_context(topic).log) == {1: (3, 5), 2: (3, 5), 4: (4, 5)}
     # Offset 3 is in the second batch: incomplete in partition 1, missing in 2, and without a batch row in 3.
-    assert inspection.find_batch_mismatches(topic.log, dict.fromkeys(range(5), (3, "another"))) == [0, 1, 3]
-    assert inspection.find_batch_mismatches(topic.log, dict.fromkeys(range(5), (3, second))) == []
+    assert inspection.find_batch_mismatches(get_context(topic).log, dict.fromkeys(range(5), (3, "another"))) == [
+        0,
+        1,
+        3,
+    ]
+    assert inspection.find_batch_mismatches(get_context(topic).log, dict.fromkeys(range(5), (3, second))) == []
 
 
 @pytest.mark.long

@@ -19,7 +19,7 @@ STORED = [Token("plain"), SyncToken("dump"), ChunkToken.of("load", 0), Quarantin
 
 
 def test_each_kind_of_token_is_committed_once(lake):
-    log = lake.create_topic("t", key="STRING", value="STRING").log
+    log = get_context(lake.create_topic("t", key="STRING", value="STRING")).log
     tails = read_log_end(log).tails
     now = lake.clock()
 

@@ -7,6 +7,7 @@ from typing import TYPE_CHECKING, Any
 
 import pytest
 
+from lakelog.api.binding.access import get_context
 from lakelog.api.operations import quarantine as api_quarantine
 from lakelog.errors import OUTCOME_UNKNOWN, Conflict, Damaged, NotReady
 from lakelog.log import guard
@@ -115,7 +116,8 @@ def test_unknown_outcome_is_reported_without_further_changes(
             topic.append(batch, token=None if topic is refusing else "day")
         assert error.value.name == OUTCOME_UNKNOWN
         assert (
-            topic.log.spark.read.table(topic.log.table.sql())
+            get_context(topic)
+            .log.spark.read.table(get_context(topic).log.table.sql())
             .filter(f"batch = '{error.value.details['batch']}'")
             .count()
         )

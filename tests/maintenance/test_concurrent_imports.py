@@ -48,7 +48,7 @@ def crash(*_: object, **__: object) -> None:
 def assert_usable(topic: Topic, rows: dict[str, str]) -> None:
     """Assert that the topic has the given rows and accepts more."""
     assert (read_live(topic), topic.verify().problems) == (rows, [])
-    assert not read_progress(topic.log).external, "the recovery must not look like a manual RESTORE"
+    assert not read_progress(get_context(topic).log).external, "the recovery must not look like a manual RESTORE"
     append_records(topic, z="1")
     topic.merge()
     assert (read_live(topic), topic.verify().problems, topic.repair().done) == ({**rows, "z": "1"}, [], [])

@@ -23,7 +23,7 @@ def read(topic, *columns, view="latest", **options):
 
 
 def write(topic, records, **options):
-    return Lake(topic.root, clock=topic.clock).topic(topic.name).append(records, **options)
+    return Lake(topic.root, clock=get_context(topic).clock).topic(topic.name).append(records, **options)
 
 
 @pytest.mark.long

@@ -42,11 +42,11 @@ def test_a_column_that_is_added_during_a_sort_keeps_its_values(lake, monkeypatch
 
     with monkeypatch.context() as patch:
         run_before_first_call(patch, clustering, "measure_buckets", add_column)
-        clustering.cluster_latest_table(customers.log, force=True)
+        clustering.cluster_latest_table(get_context(customers).log, force=True)
     # Only storage without locks lets a writer in this late.
     with monkeypatch.context() as patch, pytest.raises(Conflict):
         run_before_first_call(patch, tables, "replace", add_column)
-        clustering.cluster_latest_table(lake.topic("customers").log, force=True)
+        clustering.cluster_latest_table(get_context(lake.topic("customers")).log, force=True)
     customers = lake.topic("customers")
     customers.publish()
     assert read_published(customers)[1:3] == [(2, "new", "kept", None), (3, "new", None, "kept")]
@@ -77,7 +77,7 @@ def test_small_loads_are_combined_after_the_control_rows_were(lake, monkeypatch)
     for key in range(5):
         writer.append([{"id": key, "email": "a"}], token=f"load {key}")
     monkeypatch.setattr("lakelog.maintenance.maintain.MIN_FILES_TO_COMPACT", 2)
-    assert compact_bookkeeping(customers.log, get_context(customers).prepare_write()).files["bronze"]
+    assert compact_bookkeeping(get_context(customers).log, get_context(customers).prepare_write()).files["bronze"]
     customers.maintain()
     files = history.list_input_files(tables.read(lake.spark, customers.bronze))
     assert len([file for file in files if "partition=0/segment=0/" in file]) == 1
@@ -95,7 +95,7 @@ def test_a_purge_leaves_a_clustered_table_its_large_file(lake, spark, tmp_path):
     topic = lake.topic("t")
     put(topic, k5=None)
     topic.publish()
-    table = target.locate(topic.log)
+    table = target.locate(get_context(topic).log)
     facts = SimpleNamespace(spark=spark, is_clustered=True)
     with small_files.limit_file_sizes(facts, small_files.MIN_LIMIT):
         assert purging.purge_files(spark, table, is_clustered=True) == (1, 1)
@@ -117,7 +117,7 @@ def test_a_commit_without_an_operation_does_not_stop_maintenance(lake, monkeypat
     from lakelog.api.operations.snapshots import maintain_topic
 
     customers = create_published(lake)
-    table = target.locate(customers.log)
+    table = target.locate(get_context(customers).log)
     version = tables.read_latest_version(lake.spark, table) + 1
     commit = json.dumps({"commitInfo": {"timestamp": lake.clock()}})
     Path(table.path, "_delta_log", f"{version:020}.json").write_text(commit)
@@ -166,7 +166,7 @@ def test_a_table_without_a_location_has_no_other_files(location):
 def test_a_z_order_that_does_nothing_is_no_purge(lake, monkeypatch):
     set_table_size(monkeypatch, "large")
     customers = create_published(lake)
-    table = target.locate(customers.log)
+    table = target.locate(get_context(customers).log)
     history.optimize(lake.spark, table, z_order=["email"])
     put(customers, k2=None)
     customers.publish()

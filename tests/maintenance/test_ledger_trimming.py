@@ -5,6 +5,7 @@ import random
 import pytest
 
 from lakelog import Lake
+from lakelog.api.binding.access import get_context
 from lakelog.log import ledger
 from lakelog.log.ledger import LedgerEntry, SourceToken
 from lakelog.log.loads import Appends
@@ -107,7 +108,7 @@ def test_maintain_trims_the_ledger_and_a_restore_finds_its_position(lake, clock,
             native.append([{"key": "k", "value": str(number)}], token=token)
 
     def list_stored():
-        return sorted(entry.name for entry in Appends(topic.log).entries)
+        return sorted(entry.name for entry in Appends(get_context(topic).log).entries)
 
     native.append([{"key": "f", "value": "x"}], token=SourceToken.of("folder", [LedgerEntry("a.csv", 1, "digest")]))
     load(1, 2, 3)
@@ -118,12 +119,12 @@ def test_maintain_trims_the_ledger_and_a_restore_finds_its_position(lake, clock,
     topic.merge()
     topic.maintain()
     assert list_stored() == ["a.csv", "read 3", "read 6", "read 7", "read 8"]
-    assert list(ledger.read_entries(topic.log, "db")) == ["read 8"]
+    assert list(ledger.read_entries(get_context(topic).log, "db")) == ["read 8"]
 
     topic.revert(topic.loads()[3])
     assert topic.get("k")["value"] == "8"
-    assert read_last_state(topic.log, "db").number == 8
+    assert read_last_state(get_context(topic).log, "db").number == 8
 
     topic.restore("early")
-    assert read_last_state(topic.log, "db").number == 3
+    assert read_last_state(get_context(topic).log, "db").number == 3
     assert topic.verify().problems == []

@@ -11,6 +11,7 @@ import pyarrow
 import pytest
 from deltalake import DeltaTable, write_deltalake
 
+from lakelog.api.binding.access import get_context
 from lakelog.maintenance import maintain
 from lakelog.maintenance.maintain import MIN_FILES_TO_COMPACT
 from lakelog.metadata import snapshot_registry
@@ -77,7 +78,10 @@ def test_copy_survives_concurrent_cleanup(lake: Lake, monkeypatch: pytest.Monkey
     removed: list[str] = []
     with monkeypatch.context() as patch:
         run_before_first_call(
-            patch, snapshot_registry, "register_copy", lambda: removed.extend(maintain.drop_unused_copies(orders.log))
+            patch,
+            snapshot_registry,
+            "register_copy",
+            lambda: removed.extend(maintain.drop_unused_copies(get_context(orders).log)),
         )
         assert orders.maintain().promoted == ["kept"]
     assert len(removed) == 1, "the copy existed but was not registered yet"
@@ -88,11 +92,11 @@ def test_copy_survives_concurrent_cleanup(lake: Lake, monkeypatch: pytest.Monkey
     # Leave an unregistered copy, and register it after the cleanup has read the registry.
     with monkeypatch.context() as patch:
         patch.setattr(snapshot_registry, "register_copy", lambda *args: False)
-        assert maintain.promote(orders.log, now=0) == []
+        assert maintain.promote(get_context(orders).log, now=0) == []
     promoted: list[str] = []
     with monkeypatch.context() as patch:
         run_before_first_call(
-            patch, maintain, "drop_copy", lambda: promoted.extend(maintain.promote(orders.log, now=0))
+            patch, maintain, "drop_copy", lambda: promoted.extend(maintain.promote(get_context(orders).log, now=0))
         )
-        assert maintain.drop_unused_copies(orders.log) == []
+        assert maintain.drop_unused_copies(get_context(orders).log) == []
     assert (promoted, read_live(orders, "second")) == (["second"], {"a": "2", "b": "1"})

@@ -8,6 +8,7 @@ from urllib.parse import urlsplit
 import pytest
 from pyarrow import parquet
 
+from lakelog.api.binding.access import get_context
 from lakelog.latest import layout
 from lakelog.maintenance import baselines, facts, small_files, vacuuming
 from lakelog.maintenance.baselines import Baseline
@@ -129,7 +130,7 @@ def count_stored_rows(topic, table):
 
 
 def count_revisions(topic):
-    return dict(topic.spark.table(target.locate(topic.log).sql()).groupBy("rev").count().collect())
+    return dict(topic.spark.table(target.locate(get_context(topic).log).sql()).groupBy("rev").count().collect())
 
 
 def list_data_changes(table, after):
@@ -143,7 +144,7 @@ def list_data_changes(table, after):
 @pytest.mark.required
 def test_small_files_are_combined_and_hidden_values_purged_without_a_sort(lake, clock, large_tables):
     topic = create_orders(lake)
-    both = (topic.silver, target.locate(topic.log))
+    both = (topic.silver, target.locate(get_context(topic).log))
     loaded = [list_files(topic, table) for table in both]
     change(topic, 1, range(ROWS - 10, ROWS))
     assert topic.maintain().files == {}
@@ -174,7 +175,9 @@ def test_a_table_is_sorted_once_a_fifth_of_its_rows_differ(lake, large_tables):
 
     change(topic, 3, range(1, ROWS, 7))
     assert {"silver", "published"} <= set(topic.maintain().files)
-    assert [count_stored_rows(topic, table) for table in (topic.silver, target.locate(topic.log))] == [ROWS] * 2
+    assert [count_stored_rows(topic, table) for table in (topic.silver, target.locate(get_context(topic).log))] == [
+        ROWS
+    ] * 2
     stored = baselines.parse(table_properties.read(topic.spark, topic.silver))
     assert stored["silver"].offsets == stored["published"].offsets == [topic.ends()[0]]
     assert stored["history"].offsets[0] > ROWS
@@ -188,7 +191,9 @@ def test_full_maintenance_sorts_and_purges_after_one_change(lake, cli, large_tab
     change(topic, 1, range(1))
     assert topic.maintain().files == {}
     assert cli(["maintain", "t", "--full", "--root", lake.root]).code == 0
-    assert [count_stored_rows(topic, table) for table in (topic.silver, target.locate(topic.log))] == [ROWS] * 2
+    assert [count_stored_rows(topic, table) for table in (topic.silver, target.locate(get_context(topic).log))] == [
+        ROWS
+    ] * 2
 
 
 @pytest.mark.long
@@ -199,7 +204,9 @@ def test_where_reorg_fails_on_executors_a_purge_sorts(lake, clock, monkeypatch, 
     monkeypatch.setattr(purging, "_reorganize", lambda spark, table: None)
     clock.tick(LAG_DAYS * DAY_MS)
     assert topic.maintain().skipped == []
-    assert [count_stored_rows(topic, table) for table in (topic.silver, target.locate(topic.log))] == [ROWS] * 2
+    assert [count_stored_rows(topic, table) for table in (topic.silver, target.locate(get_context(topic).log))] == [
+        ROWS
+    ] * 2
 
 
 @pytest.mark.long
@@ -213,13 +220,15 @@ def test_a_platform_that_rejects_the_size_limit_keeps_its_sorted_files(lake, clo
         assert ["small files are not combined" in reason for reason in maintained.skipped] == [True, True]
         clock.tick(LAG_DAYS * DAY_MS)
         topic.maintain()
-    assert [count_stored_rows(topic, table) for table in (topic.silver, target.locate(topic.log))] == [ROWS] * 2
+    assert [count_stored_rows(topic, table) for table in (topic.silver, target.locate(get_context(topic).log))] == [
+        ROWS
+    ] * 2
 
 
 @pytest.mark.long
 def test_a_z_order_outlasts_the_history_that_shows_it(lake, monkeypatch, large_tables):
     topic = create_orders(lake)
-    table = target.locate(topic.log)
+    table = target.locate(get_context(topic).log)
     history.optimize(topic.spark, table, z_order=["note"], conf={history.MAX_FILE_SIZE: "40000"})
     assert topic.maintain().files == {}
     monkeypatch.setattr(facts, "RECENT_COMMITS", 1)
@@ -232,7 +241,7 @@ def test_a_z_order_outlasts_the_history_that_shows_it(lake, monkeypatch, large_t
 @pytest.mark.long
 def test_a_z_order_does_not_follow_the_topic_to_another_table(lake, spark, tmp_path, large_tables):
     topic = create_orders(lake, {"publish.table": f"{tmp_path}/first"})
-    history.optimize(spark, target.locate(topic.log), z_order=["rev"])
+    history.optimize(spark, target.locate(get_context(topic).log), z_order=["rev"])
     topic.maintain()
     columns = "id BIGINT, rev INT, note STRING"
     spark.sql(f"CREATE TABLE delta.`{tmp_path}/second` ({columns}) USING delta PARTITIONED BY (rev)")
@@ -253,7 +262,7 @@ def test_maintenance_and_erasure_purge_a_table_with_liquid_clustering(lake, spar
     spark.sql(f"OPTIMIZE {name}").collect()
     lake.adopt("t", f"{tmp_path}/own", key_columns="id", settings={"max.compaction.lag.ms": LAG_DAYS * DAY_MS})
     topic = lake.topic("t")
-    table = target.locate(topic.log)
+    table = target.locate(get_context(topic).log)
     topic.append([{"key": {"id": 5}, "tombstone": True}])
     topic.merge()
     version = topic.publish().version

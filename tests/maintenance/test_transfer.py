@@ -9,6 +9,7 @@ import pytest
 from pyspark.sql import SparkSession
 
 from lakelog import Damaged, FencedEpoch, InvalidRequest, Lake, NotFound, Position, Topic
+from lakelog.api.binding.access import get_context
 from lakelog.maintenance.transfer import load, manifest
 from lakelog.metadata.tail import read_log_end
 from tests.conftest import NOON, Clock
@@ -87,7 +88,8 @@ def test_import_preserves_epochs(lake: Lake, tmp_path: Path) -> None:
     imported = Lake(lake.spark, str(tmp_path / "two"), clock=lake.clock).import_topic(tmp_path / "out")
 
     states = [
-        {index: tail.state for index, tail in read_log_end(handle.log).tails.items()} for handle in (topic, imported)
+        {index: tail.state for index, tail in read_log_end(get_context(handle).log).tails.items()}
+        for handle in (topic, imported)
     ]
     assert [{index: state.epochs for index, state in by_partition.items()} for by_partition in states] == [
         {0: ((0, 0), (1, 3)), 1: ((1, 0),)}
@@ -167,7 +169,7 @@ def test_import_of_cleaned_log_verifies(lake: Lake, tmp_path: Path) -> None:
     assert imported.verify().problems == []
     imported.merge()
     assert read_live(imported) == {"a": "4"} and imported.verify().problems == []
-    states = [read_log_end(handle.log).tails[0].state for handle in (topic, imported)]
+    states = [read_log_end(get_context(handle).log).tails[0].state for handle in (topic, imported)]
     assert [state.cleaned for state in states] == [states[0].cleaned] * 2
 
 

@@ -5,6 +5,7 @@ from urllib.parse import unquote, urlparse
 import pytest
 
 from lakelog import Lake, NotFound
+from lakelog.api.binding.access import get_context
 from lakelog.metadata import segments, snapshot_registry
 from lakelog.metadata.extent import count_in_ranges
 from lakelog.metadata.progress import read_progress
@@ -27,7 +28,7 @@ def root(tmp_path_factory):
 
 @pytest.fixture(scope="module")
 def log(spark, root):
-    return Lake(spark, str(root)).topic("orders").log
+    return get_context(Lake(spark, str(root)).topic("orders")).log
 
 
 @pytest.fixture(params=["spark", "delta-rs"])

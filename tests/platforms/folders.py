@@ -2,6 +2,7 @@
 
 import uuid
 
+from lakelog.api.binding.access import get_context
 from lakelog.publishing import target
 from lakelog.storage import tables
 
@@ -16,4 +17,7 @@ def mount(session, folder):
 
 def read_published(lake):
     """Return the published names of the topic ``people`` by id."""
-    return {row.id: row.name for row in tables.read(lake.spark, target.locate(lake.topic("people").log)).collect()}
+    return {
+        row.id: row.name
+        for row in tables.read(lake.spark, target.locate(get_context(lake.topic("people")).log)).collect()
+    }

@@ -7,6 +7,7 @@ import math
 import pytest
 
 from lakelog import Lake
+from lakelog.api.binding.access import get_context
 from lakelog.job.commands.self_test import DERBY_DRIVER
 from lakelog.publishing import target
 from lakelog.sources.jdbc.connection import JdbcConnection
@@ -62,7 +63,7 @@ def test_load_merge_publish_and_revert(spark, serverless, scratch, tmp_path, mon
     assert orders.report.step("publish").report["method"] == "incremental"
     assert orders.read_published() == {1: "new", 2: "wrong", 3: "wrong"}
     # The MERGE has no commit metadata, so the next publish has to find the published position in its predicate.
-    (commit,) = tables.read_history(serverless.spark, target.locate(orders.topic.log), 1)
+    (commit,) = tables.read_history(serverless.spark, target.locate(get_context(orders.topic).log), 1)
     assert commit["operation"] == "MERGE"
     assert commit["userMetadata"] is None
 

@@ -118,7 +118,7 @@ def test_timestamps_are_found_when_the_default_type_has_no_zone(spark, tmp_path,
             topic.merge()
             published = topic.publish()
 
-        rows = session.table(target.locate(topic.log).sql()).toArrow().to_pylist()
+        rows = session.table(target.locate(get_context(topic).log).sql()).toArrow().to_pylist()
         assert {row["taken"]: row["level"] for row in rows} == dict(zip(times, [0, 1, 1], strict=True))
         assert published.method == "incremental"
         assert topic.get(times[1])["level"] == 1

@@ -6,6 +6,7 @@ import os
 import pytest
 
 from lakelog import Lake, LakelogWarning
+from lakelog.api.binding.access import get_context
 from lakelog.errors import GateFailed
 from lakelog.job import entry
 from lakelog.latest.views import find_reader_view
@@ -152,7 +153,7 @@ def test_a_replacement_keeps_the_choice_and_a_missing_view_is_not_named(spark, s
 @pytest.mark.classic("counts the jobs of the session's JVM")
 def test_naming_the_view_takes_no_job(spark, schema):
     def count_jobs(session):
-        log = Lake(session, schema).topic("orders").log
+        log = get_context(Lake(session, schema).topic("orders")).log
         before = count_started_jobs(spark)
         assert find_reader_view(log) == f"{schema}.orders"
         return count_started_jobs(spark) - before

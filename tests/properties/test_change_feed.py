@@ -6,6 +6,7 @@ from collections import Counter
 import pytest
 
 from lakelog import InvalidRequest, Lake, NotFound
+from lakelog.api.binding.access import get_context
 from lakelog.storage import tables
 
 COLUMNS = ("_commit_version", "_change_type", "key", "revision", "tags", "_offset")
@@ -15,7 +16,7 @@ class Model:
     """A topic under the column rule, and its live rows at each version of the latest table that it knows."""
 
     def __init__(self, topic):
-        self.topic, self.writer = topic, Lake(topic.root, clock=topic.clock).topic(topic.name)
+        self.topic, self.writer = topic, Lake(topic.root, clock=get_context(topic).clock).topic(topic.name)
         self.log, self.states = [], {0: {}}
 
     def write(self, *records):

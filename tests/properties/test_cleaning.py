@@ -10,6 +10,7 @@ from typing import TYPE_CHECKING
 import pytest
 from pyspark.sql import functions as F
 
+from lakelog.api.binding.access import get_context
 from lakelog.metadata.progress import read_progress
 from lakelog.metadata.tail import read_log_end
 from lakelog.model.positions import would_miss_records
@@ -91,11 +92,13 @@ class CleaningHarness:
 
     def read_on(self) -> int:
         """Check a consumer against the model where the log is complete from its position. Count those partitions."""
-        tails = read_log_end(self.topic.log).tails
+        tails = read_log_end(get_context(self.topic).log).tails
         partitions = {
             index
             for index, tail in tails.items()
-            if not would_miss_records(tail.state, self.position[index], versioned=self.topic.log.rule.versioned)
+            if not would_miss_records(
+                tail.state, self.position[index], versioned=get_context(self.topic).log.rule.versioned
+            )
         }
         log = topics.read_log(self.topic.read().filter(F.col("partition").isin(sorted(partitions))))
         behind = {
@@ -124,7 +127,7 @@ class CleaningHarness:
         live = {place: row[0] for place, row in topics.compute_expected(self.model).items() if not row[-1]}
         actual = {(row["partition"], bytes(row["key"])): row["offset"] for row in rows if row["key"] is not None}
         assert len(actual) == len(rows) and actual == live
-        counts = read_progress(self.topic.log, from_rows=True).controls
+        counts = read_progress(get_context(self.topic).log, from_rows=True).controls
         self.late = {index for index, control in counts.items() if control["counts"].get("late_after_delete")}
         assert self.topic.verify().problems == []
 

@@ -2,6 +2,7 @@
 
 import pytest
 
+from lakelog.api.binding.access import get_context
 from lakelog.metadata.progress import open_silver
 from tests.properties.stateful import checks, cleaning
 from tests.properties.stateful.episode import STEP_MS, Episode, encode
@@ -79,7 +80,7 @@ def test_a_version_outlasts_a_late_record_whose_clean_is_postponed(spark, tmp_pa
         cleaning.expired_deletes(episode)
 
     def count_rows():
-        return len(open_silver(episode.native.log).select("SELECT bucket FROM t WHERE bucket >= 0"))
+        return len(open_silver(get_context(episode.native).log).select("SELECT bucket FROM t WHERE bucket >= 0"))
 
     send(*(Message(key, {"rev": 1}) for key in episode.keys), Message(0, {"rev": 3}, tombstone=True))
     run(lag=1)

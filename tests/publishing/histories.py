@@ -7,6 +7,7 @@ import warnings
 from collections import Counter
 
 from lakelog import Lake
+from lakelog.api.binding.access import get_context
 from lakelog.errors import IncompleteHistoryWarning
 from lakelog.metadata.published_table import locate_history
 from tests.templates import cache_lake
@@ -29,7 +30,7 @@ def create_plans(lake, *, current=False, history=True, partitions=1, **settings)
 
 def append_changes(topic, *changes):
     """Append changes given as (key, day, plan). The plan None deletes the key."""
-    writer = Lake(topic.root, clock=topic.clock).topic(topic.name) if "/" in topic.root else topic
+    writer = Lake(topic.root, clock=get_context(topic).clock).topic(topic.name) if "/" in topic.root else topic
     return writer.append(
         [
             {"key": {"id": key}, "value": {"plan": plan, "seats": 1, "since": day(number)}, "tombstone": plan is None}
@@ -53,7 +54,7 @@ def create_published_plans(lake, **options):
 
 
 def read_table(topic):
-    return topic.spark.table(locate_history(topic.log).sql())
+    return topic.spark.table(locate_history(get_context(topic).log).sql())
 
 
 def list_periods(topic):

@@ -7,6 +7,7 @@ import json
 from deltalake import DeltaTable
 
 from lakelog import Lake
+from lakelog.api.binding.access import get_context
 from lakelog.publishing import target
 from tests.templates import cache_lake
 
@@ -25,7 +26,7 @@ def create_customers(lake, published=True, *, name="customers", value="email STR
 
 def put(topic, **emails):
     """Append and merge rows given as ``k1="a@x"``. None deletes the key."""
-    writer = Lake(topic.root, clock=topic.clock).topic(topic.name) if "/" in topic.root else topic
+    writer = Lake(topic.root, clock=get_context(topic).clock).topic(topic.name) if "/" in topic.root else topic
     writer.append(
         [
             {"key": {"id": int(name[1:])}, "value": email and {"email": email}, "tombstone": email is None}
@@ -45,7 +46,7 @@ def create_published(lake):
 
 
 def get_name(topic):
-    return target.locate(topic.log).sql()
+    return target.locate(get_context(topic).log).sql()
 
 
 def read_published(topic):

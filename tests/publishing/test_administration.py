@@ -11,6 +11,7 @@ import pytest
 from deltalake import DeltaTable, write_deltalake
 
 from lakelog import Damaged, Lake, Refused
+from lakelog.api.binding.access import get_context
 from lakelog.metadata.commit_effects import Effect, read_effect
 from lakelog.model.names import TableRef
 from lakelog.publishing import state, target
@@ -88,7 +89,7 @@ def test_metrics_decide_without_access_to_the_files(metrics, is_harmless):
 @pytest.mark.long
 def test_commits_that_change_no_row_stop_nothing(customers):
     spark = customers.spark
-    published = target.locate(customers.log)
+    published = target.locate(get_context(customers).log)
     for table in (customers.bronze, published):
         folder = find_folder(customers, table)
         DeltaTable(folder).alter.set_table_description("Customers")
@@ -121,10 +122,10 @@ def test_expired_history_changes_nothing(customers):
     before = read_published(customers)
     for table in (customers.bronze, customers.silver):
         expire_history(find_folder(customers, table))
-    assert not state.is_due(customers.log)
+    assert not state.is_due(get_context(customers).log)
     assert [load.merged for load in customers.loads()] == [True]
 
-    expire_history(find_folder(customers, target.locate(customers.log)))
+    expire_history(find_folder(customers, target.locate(get_context(customers).log)))
     assert read_state(customers) == "current"
     put(customers, k4="d2")
     assert read_state(customers) == "behind"
@@ -138,7 +139,7 @@ def test_own_column_keeps_its_values_and_makes_room(lake):
     name = get_name(customers)
     lake.spark.sql(f"ALTER TABLE {name} ADD COLUMN seen TIMESTAMP")
     lake.spark.sql(f"UPDATE {name} SET seen = TIMESTAMP '2020-01-01'")
-    expire_history(Path(target.locate(customers.log).path))
+    expire_history(Path(target.locate(get_context(customers).log).path))
     report = customers.verify()
     assert (report.problems, report.warnings) == ([], [])
     with pytest.raises(Refused, match="would overwrite the table's own column seen"):
@@ -155,12 +156,12 @@ def test_own_column_keeps_its_values_and_makes_room(lake):
 @pytest.mark.long
 def test_maintenance_renews_an_old_publish(lake):
     customers = create_published(lake)
-    table = target.locate(customers.log)
+    table = target.locate(get_context(customers).log)
     for commit in Path(table.path, "_delta_log").glob("*.json"):
         old = commit.stat().st_mtime - 86_400
         os.utime(commit, (old, old))
     customers.maintain()
-    renewed = state.read_state(customers.log, table)
+    renewed = state.read_state(get_context(customers).log, table)
     assert renewed.commit["version"] == renewed.version > 1
     assert renewed.cursor.version == DeltaTable(customers.silver.path).version()
     put(customers, k1="a2")
@@ -170,7 +171,7 @@ def test_maintenance_renews_an_old_publish(lake):
 @pytest.mark.long
 def test_a_copy_takes_over_a_table_whose_history_has_expired(lake):
     customers = create_published(lake)
-    expire_history(Path(target.locate(customers.log).path))
+    expire_history(Path(target.locate(get_context(customers).log).path))
     clients = lake.copy_topic("customers", "clients", select="id, email AS address", take_published=True)
     assert lake.spark.table(get_name(clients)).columns == ["id", "address"]
     assert read_published(clients) == [(1, "a"), (2, "b"), (3, "c"), (4, "d")]

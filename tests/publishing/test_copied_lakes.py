@@ -8,6 +8,7 @@ from pathlib import Path
 import pytest
 
 from lakelog import Lake, LakelogWarning, Refused
+from lakelog.api.binding.access import get_context
 from lakelog.model.warning import record_warnings
 from lakelog.publishing.ownership import find_owned
 from lakelog.storage.home import Home, Relation
@@ -65,7 +66,7 @@ def test_a_copied_or_moved_project_publishes_only_its_own_table(spark, clock, cl
     assert stopped.code == 2
     with pytest.raises(Refused, match=f"was published from {original}/lake"):
         copied.publish(overwrite=True)
-    assert find_owned(copied.log) is None
+    assert find_owned(get_context(copied).log) is None
     run_printed(cli, stopped.err, "apply")
     assert copied.publish().table == str(copy / "out/customers")
     assert read_published(copied)[0] == (1, "copy")

@@ -11,6 +11,7 @@ import pytest
 from deltalake import DeltaTable
 
 from lakelog import InvalidConfig, InvalidRequest, Lake, Refused
+from lakelog.api.binding.access import get_context
 from lakelog.model.names import TableRef
 from lakelog.publishing import alteration, definition
 from lakelog.publishing.definition import Computed, Definition
@@ -31,7 +32,7 @@ long = pytest.mark.long
 
 
 def write(topic, *records):
-    Lake(topic.root, clock=topic.clock).topic(topic.name).append(list(records))
+    Lake(topic.root, clock=get_context(topic).clock).topic(topic.name).append(list(records))
     topic.merge()
 
 

@@ -10,6 +10,7 @@ import pytest
 from deltalake import DeltaTable
 
 from lakelog import InvalidConfig, Lake, Refused
+from lakelog.api.binding.access import get_context
 from lakelog.latest import plans as merge_plans
 from lakelog.latest.plans import Plan
 from lakelog.metadata.published_table import locate_history, resolve
@@ -67,7 +68,7 @@ def test_late_repeated_and_deleting_changes_rewrite_only_their_periods(lake, pla
     with contextlib.ExitStack() as stack:
         if platform == "path":
             plans = create_published_plans(lake)
-            assert str(locate_history(plans.log)) == f"{lake.root}/plans/history"
+            assert str(locate_history(get_context(plans).log)) == f"{lake.root}/plans/history"
         else:
             monkeypatch.setenv("LAKELOG_METADATA_READER", "spark")
             client = stack.enter_context(connect_to(lake.spark))
@@ -142,7 +143,7 @@ def test_each_plan_recomputes_only_the_touched_keys(lake, monkeypatch):
     # The tag hides this change from a publish, so only a recomputation of key 3 would undo it.
     with pytest.MonkeyPatch.context() as patch:
         patch.setattr("lakelog.publishing.state.keeps_live_rows", lambda commit: commit["operation"] == "UPDATE")
-        lake.spark.sql(f"UPDATE {locate_history(plans.log).sql()} SET plan = 'planted' WHERE id = 3")
+        lake.spark.sql(f"UPDATE {locate_history(get_context(plans).log).sql()} SET plan = 'planted' WHERE id = 3")
         with merge_plans.trace_plans() as trace:
             publish_changes(plans, (1, 7, "team"))
     monkeypatch.setattr(changes, "MAX_FILTERED_CHANGES", 0)

@@ -10,6 +10,7 @@ import pytest
 from deltalake import DeltaTable
 
 from lakelog import Damaged, Lake, Refused
+from lakelog.api.binding.access import get_context
 from lakelog.errors import LakelogWarning
 from lakelog.metadata.published_table import locate_history
 from tests.publishing.histories import (
@@ -99,14 +100,14 @@ def test_a_damaged_or_changed_table_is_reported_and_written_again(lake):
 def test_a_copy_takes_both_tables_and_a_deletion_leaves_them(lake, tmp_path):
     plans = create_published_plans(lake, current=True)
     before = list_periods(plans)
-    table = str(locate_history(plans.log))
+    table = str(locate_history(get_context(plans).log))
     with pytest.warns(LakelogWarning, match=f"back up {table}"):
         plans.export(tmp_path / "export", plans.snapshot().id)
 
     copy = lake.copy_topic("plans", "plans2", select="id, plan, seats AS users, since", take_published=True)
     plans.refresh()
-    assert (locate_history(plans.log), plans.config.flag("history.keep")) == (None, True)
-    assert str(locate_history(copy.log)) == table
+    assert (locate_history(get_context(plans).log), plans.config.flag("history.keep")) == (None, True)
+    assert str(locate_history(get_context(copy).log)) == table
     assert_equals_view(copy)
 
     deleted = lake.delete_topic("plans2")

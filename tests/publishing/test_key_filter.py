@@ -7,6 +7,7 @@ import contextlib
 import pytest
 
 from lakelog import Lake
+from lakelog.api.binding.access import get_context
 from lakelog.model.config import ALL_VECTORS
 from lakelog.publishing import changes, target
 from lakelog.storage import tables
@@ -86,7 +87,7 @@ def test_the_filter_finds_keys_of_every_type_and_stays_out_of_the_history(spark,
         expected = [(key, 1 if key < ROWS // 2 else 3) for key in range(ROWS + 10)]
         assert sorted(session.table(name).select("id", "rev").collect()) == expected
         assert stock.status().published.state == "current"
-        (commit,) = tables.read_history(session, target.locate(stock.log), 1)
+        (commit,) = tables.read_history(session, target.locate(get_context(stock).log), 1)
         predicate = commit["operationParameters"]["predicate"]
         assert "least(" in predicate
         assert len(predicate) < 5000, "the filter alone takes 8 KB"

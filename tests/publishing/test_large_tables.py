@@ -9,6 +9,7 @@ import pyarrow
 import pytest
 from deltalake import DeltaTable
 
+from lakelog.api.binding.access import get_context
 from lakelog.latest import layout
 from lakelog.maintenance.keyed_tables import PublishedTable
 from lakelog.model import limits
@@ -87,7 +88,7 @@ def test_a_restore_that_undoes_a_manual_edit_compares_all_rows(lake, monkeypatch
     customers = create_published(lake)
     good = customers.status().published.source_version
     set_table_size(monkeypatch, "large")
-    lake.spark.sql(f"UPDATE {customers.log.silver.sql()} SET value.email = 'edited' WHERE key.id = 1")
+    lake.spark.sql(f"UPDATE {get_context(customers).log.silver.sql()} SET value.email = 'edited' WHERE key.id = 1")
     assert summarize(customers.publish()) == ("compare", 0, 1, 0)
     customers.restore(good, publish=False)
     assert summarize(customers.publish()) == ("compare", 0, 1, 0)
@@ -95,7 +96,7 @@ def test_a_restore_that_undoes_a_manual_edit_compares_all_rows(lake, monkeypatch
 
 @pytest.mark.long
 def test_many_changes_narrow_a_table_to_little_more_than_their_keys(lake, spark, monkeypatch):
-    log = create_published(lake).log
+    log = get_context(create_published(lake)).log
     monkeypatch.setattr(changes, "MAX_FILTERED_CHANGES", 10)
     keys = spark.range(0, 10_000, 20).unionAll(spark.sql("SELECT NULL"))
     many = Changes.compute(log, keys.selectExpr("id", "'a' AS email"))
@@ -108,7 +109,7 @@ def test_many_changes_narrow_a_table_to_little_more_than_their_keys(lake, spark,
 
 @pytest.mark.long
 def test_a_few_wide_rows_are_not_broadcast(lake, spark, monkeypatch):
-    log = create_published(lake).log
+    log = get_context(create_published(lake)).log
     monkeypatch.setattr(limits, "BROADCAST_MAX_BYTES", 1000)
     narrow = spark.range(3).selectExpr("id", "'a' AS email")
     wide = spark.range(3).selectExpr("id", "repeat('a', 400) AS email")
@@ -116,7 +117,7 @@ def test_a_few_wide_rows_are_not_broadcast(lake, spark, monkeypatch):
     assert not Changes.compute(log, wide, at_most=3).can_broadcast
     monkeypatch.setattr(changes, "MAX_FILTERED_CHANGES", 0)
     assert not Changes.compute(log, wide).can_broadcast
-    lists = lake.create_topic("lists", key="id BIGINT", value="tags ARRAY<INT>").log
+    lists = get_context(lake.create_topic("lists", key="id BIGINT", value="tags ARRAY<INT>")).log
     assert not Changes.compute(lists, spark.range(3).selectExpr("id", "array(1) AS tags")).can_broadcast
 
 
@@ -128,9 +129,9 @@ def test_maintenance_restores_key_order_and_changes_no_row(lake, small_files):
         published = customers.publish()
     assert not is_in_key_order(published.table)
 
-    table = target.locate(customers.log)
-    assert PublishedTable(customers.log, table).sort(None) == (4, 3, True)
-    assert PublishedTable(customers.log, table).sort(None) == (0, 0, False)
+    table = target.locate(get_context(customers).log)
+    assert PublishedTable(get_context(customers).log, table).sort(None) == (4, 3, True)
+    assert PublishedTable(get_context(customers).log, table).sort(None) == (0, 0, False)
     assert is_in_key_order(published.table)
     assert read_published(customers) == [(key, "a") for key in range(60)]
     assert read_feed(customers, published.version + 1) == []
@@ -145,7 +146,7 @@ def test_sorting_keeps_a_publish_that_overtakes_it(lake, monkeypatch):
     put(customers, k1="a2", k2=None, k6="f")
     set_table_size(monkeypatch, "small")
     run_before_first_call(monkeypatch, tables, "replace", customers.publish)
-    PublishedTable(customers.log, target.locate(customers.log)).sort(None)
+    PublishedTable(get_context(customers).log, target.locate(get_context(customers).log)).sort(None)
     assert read_published(customers) == [(1, "a2"), (3, "c"), (4, "d"), (5, "e"), (6, "f")]
 
 
@@ -176,7 +177,7 @@ def test_an_adopted_table_with_many_key_types_is_filtered_and_sorted(lake, spark
 
     set_table_size(monkeypatch, "large")
     assert summarize(stock.publish()) == ("incremental", 0, 5, 0)
-    added = PublishedTable(stock.log, target.locate(stock.log)).sort(None).added
+    added = PublishedTable(get_context(stock).log, target.locate(get_context(stock).log)).sort(None).added
     assert added == 1
     assert sorted(row.qty for row in spark.table(name).collect()) == [5, 10, 11, 12, 13, 14]
     assert describe(spark, name) == definition

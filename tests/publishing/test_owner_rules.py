@@ -6,6 +6,7 @@ import pytest
 from deltalake import DeltaTable
 
 from lakelog import Refused
+from lakelog.api.binding.access import get_context
 from lakelog.maintenance import facts, small_files
 from lakelog.maintenance.keyed_tables import PublishedTable
 from lakelog.publishing import target
@@ -17,7 +18,7 @@ ORDERS = "SELECT id, int(id % 30) AS day, md5(string(id)) AS note FROM range(0, 
 
 
 def restore_layout(topic, table):
-    published = PublishedTable(topic.log, table)
+    published = PublishedTable(get_context(topic).log, table)
     return published.sort(published.find_z_order(None))
 
 
@@ -36,7 +37,7 @@ def is_ordered_by_day(path):
 def test_maintenance_repeats_a_z_order_once_files_have_changed(lake, spark, tmp_path):
     path = str(tmp_path / "orders")
     topic = create_customers(lake, path, value="day INT, note STRING", publish_layout="keep")
-    table = target.locate(topic.log)
+    table = target.locate(get_context(topic).log)
     spark.sql(ORDERS).write.format("delta").save(path)
     history.optimize(spark, table, z_order=["day"], conf={history.MAX_FILE_SIZE: "70000"})
     by_owner = count_files(path)
@@ -58,7 +59,9 @@ def test_an_adopted_table_keeps_its_layout(lake, spark, tmp_path, monkeypatch):
     topic.maintain()
     assert is_ordered_by_day(path) and count_files(path) == 4
 
-    history.optimize(spark, target.locate(topic.log), z_order=["day"], conf={history.MAX_FILE_SIZE: "70000"})
+    history.optimize(
+        spark, target.locate(get_context(topic).log), z_order=["day"], conf={history.MAX_FILE_SIZE: "70000"}
+    )
     files = count_files(path)
     topic.append(spark.sql(ORDERS).filter("id < 30").selectExpr("id", "day", "'new' AS note"))
     topic.merge()

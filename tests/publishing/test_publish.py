@@ -10,6 +10,7 @@ import pytest
 from deltalake import DeltaTable
 
 from lakelog import InvalidConfig, Lake, Refused
+from lakelog.api.binding.access import get_context
 from lakelog.model import config
 from lakelog.publishing import state, writing
 from tests.interleaving import run_before_first_call
@@ -36,7 +37,7 @@ def test_publish_applies_each_change_once(lake):
     put(customers, k1="a3", k5="e")
     native = Lake(lake.root).topic("customers")
     behind = native.status().published
-    assert state.is_due(native.log) and (behind.state, behind.unpublished_records) == ("behind", 6)
+    assert state.is_due(get_context(native).log) and (behind.state, behind.unpublished_records) == ("behind", 6)
     second = customers.publish()
     assert summarize(second) == ("incremental", 1, 1, 1)
     assert second.version == first.version + 1
@@ -47,7 +48,7 @@ def test_publish_applies_each_change_once(lake):
         (3, "c", "delete"),
         (5, "e", "insert"),
     ]
-    assert not state.is_due(customers.log)
+    assert not state.is_due(get_context(customers).log)
     assert customers.publish().version is None
 
 
@@ -83,7 +84,7 @@ def test_unchanged_values_write_no_file(lake, vectors):
     assert summarize(result) == ("incremental", 0, 0, 0)
     assert lake.spark.table(get_name(customers)).inputFiles() == files
     assert read_feed(customers, result.version) == []
-    assert not state.is_due(customers.log)
+    assert not state.is_due(get_context(customers).log)
     put(customers, k1="a2", k2=None, k3="c", k5="e")
     assert summarize(customers.publish()) == ("incremental", 1, 1, 1)
     assert read_published(customers) == [(1, "a2"), (3, "c"), (4, "d"), (5, "e")]
@@ -246,7 +247,7 @@ def test_a_publish_that_is_overtaken_corrects_itself(lake, monkeypatch):
     run_before_first_call(monkeypatch, writing, "_merge", overtake)
     customers.publish()
     assert read_published(customers)[0] == (1, "newer")
-    assert not state.is_due(customers.log)
+    assert not state.is_due(get_context(customers).log)
 
 
 @pytest.mark.long

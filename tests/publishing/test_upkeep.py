@@ -9,6 +9,7 @@ from pathlib import Path
 import pyarrow.parquet
 import pytest
 
+from lakelog.api.binding.access import get_context
 from lakelog.errors import Refused
 from lakelog.publishing import target
 from lakelog.storage import tables
@@ -61,7 +62,9 @@ def test_verify_compares_and_deletion_leaves_the_table(lake):
 
     # A write that carries lakelog's metadata, as one from another thread of a publishing session can.
     extra = lake.spark.createDataFrame([(9, "stray")], "id BIGINT, email STRING")
-    tables.replace(extra, target.locate(customers.log), "id = 9", user_metadata=json.dumps({"lakelog": "other"}))
+    tables.replace(
+        extra, target.locate(get_context(customers).log), "id = 9", user_metadata=json.dumps({"lakelog": "other"})
+    )
     assert "differs from the latest table in 1 key" in customers.verify().problems[0]
     assert summarize(customers.publish()) == ("compare", 0, 1, 1)
 

@@ -12,6 +12,7 @@ from deltalake import DeltaTable
 from deltalake.exceptions import DeltaProtocolError
 
 from lakelog import Lake, LakelogWarning
+from lakelog.api.binding.access import get_context
 from lakelog.publishing import vectors
 from lakelog.publishing.layout import Layout
 from lakelog.storage.statement import override_conf
@@ -153,7 +154,7 @@ def test_none_are_written_to_a_table_for_iceberg_readers(properties, expected):
 
 @pytest.mark.long
 def test_a_session_that_creates_tables_for_iceberg_readers_gets_none(lake):
-    log = create_customers(lake).log
+    log = get_context(create_customers(lake)).log
     assert vectors.choose_for_new_table(log) == {"delta.enableDeletionVectors": "true"}
     with override_conf(lake.spark, {f"{vectors.DEFAULTS_PREFIX}enableIcebergCompatV2": "true"}):
         assert vectors.choose_for_new_table(log) == {"delta.enableDeletionVectors": "false"}

@@ -18,6 +18,7 @@ import pytest
 from pyspark.errors import StreamingQueryException
 
 from lakelog import Lake
+from lakelog.api.binding.access import get_context
 from lakelog.model.warning import redirect_warnings
 from lakelog.publishing import target
 from tests.administrator import list_data_files
@@ -146,7 +147,10 @@ class Stock:
         return file
 
     def lose_file(self) -> None:
-        max(list_data_files(self.spark, target.locate(self.topic.log)), key=lambda file: file.stat().st_size).unlink()
+        max(
+            list_data_files(self.spark, target.locate(get_context(self.topic).log)),
+            key=lambda file: file.stat().st_size,
+        ).unlink()
 
     def restart_stream(self) -> None:
         self.mirror = Mirror(self.spark, self.setting, self.folder)

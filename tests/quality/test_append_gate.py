@@ -10,6 +10,7 @@ from typing import TYPE_CHECKING, Any
 import pytest
 
 from lakelog import Conflict, ExpectedOffsetMismatch, GateFailed, InvalidConfig, InvalidRecords
+from lakelog.api.binding.access import get_context
 from lakelog.ingest.staging import spark as staging
 from lakelog.metadata import verdicts
 from lakelog.quality import quarantine
@@ -304,7 +305,9 @@ def test_multi_task_batch_has_contiguous_offsets(kept: bool, lake: Lake, tmp_pat
     good = [key for key in range(1, 1001) if key % 7 != 3]
     log_keys = [row["key"] for row in orders.read().orderBy("offset").collect()]
     assert (sorted(log_keys), orders.ends()) == (good, {0: len(good)})
-    stored_rows = quarantine.read_rows(orders.log).select("key", "record", "position").orderBy("record").collect()
+    stored_rows = (
+        quarantine.read_rows(get_context(orders).log).select("key", "record", "position").orderBy("record").collect()
+    )
     assert sorted(row["key"] for row in stored_rows) == [key for key in range(1, 1001) if key % 7 == 3]
     assert len({row["record"] for row in stored_rows}) == len(stored_rows)
     for row in stored_rows:

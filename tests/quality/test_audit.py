@@ -9,6 +9,7 @@ from typing import TYPE_CHECKING, Any
 import pytest
 
 from lakelog import Lake
+from lakelog.api.binding.access import get_context
 from lakelog.quality import audit, engine
 from tests.conftest import Clock
 from tests.interleaving import run_before_first_call
@@ -93,7 +94,7 @@ def test_default_append_rules_only_warn(lake: Lake, tmp_path: Path) -> None:
 
 def damage(topic: Topic, statement: str) -> None:
     """Modify the latest table with SQL, bypassing lakelog."""
-    topic.log.spark.sql(statement.format(silver=f"delta.`{topic.log.silver.path}`"))
+    get_context(topic).log.spark.sql(statement.format(silver=f"delta.`{get_context(topic).log.silver.path}`"))
 
 
 @pytest.mark.long

@@ -6,6 +6,7 @@ from typing import TYPE_CHECKING
 
 import pytest
 
+from lakelog.api.binding.access import get_context
 from lakelog.quality import conditions, engine
 from lakelog.quality.suite_loader import read_builtin_suite
 from lakelog.quality.suites import STAGES, parse_suite
@@ -23,7 +24,7 @@ DDL = (
 def test_default_rules_pass_good_rows_and_fail_bad_rows(lake: Lake) -> None:
     import datetime
 
-    log = lake.create_topic("orders", key="STRING", value="STRING").log
+    log = get_context(lake.create_topic("orders", key="STRING", value="STRING")).log
     noon = datetime.datetime(2026, 5, 6, 12)
     good = [(0, 0, None, "a", "1", noon, False, []), (0, 1, None, "b", None, noon, True, [("h", b"")])]
     bad = [

@@ -12,6 +12,7 @@ from typing import TYPE_CHECKING, Any
 import pytest
 
 from lakelog import InvalidRequest
+from lakelog.api.binding.access import get_context
 from lakelog.quality.quarantine import find_used_tokens
 from tests.conftest import NOON, CliResult, Clock
 from tests.quality.folders import rows, write
@@ -192,5 +193,5 @@ def test_a_token_is_not_read_as_sql(lake: Lake, tmp_path: Path, monkeypatch: pyt
     topic.append([make_record("a", -1)], token=token)
     for reader in ("delta-rs", "spark"):
         monkeypatch.setenv("LAKELOG_METADATA_READER", reader)
-        assert find_used_tokens(topic.log, [token, "0:10"]) == {token}
+        assert find_used_tokens(get_context(topic).log, [token, "0:10"]) == {token}
     assert topic.append([make_record("b", 1)], token="0:10").records == 1

@@ -89,7 +89,7 @@ def test_interrupted_requeue_never_appends_twice(lake: Lake, tmp_path: Path) -> 
     """Before the append, recovery releases the records and fences the requeue. After it, recovery closes them."""
     orders = create_topic(lake, tmp_path)
     orders.append([make_record(1, amount=-1), make_record(2, amount=-2), make_record(3)])
-    log = orders.log
+    log = get_context(orders).log
     assert quarantine.claim(log, quarantine.read_rows(log), "requeue-slow") == 2
     requeued = orders.requeue(key=1, fix={"amount": "abs(amount)"})
     assert (requeued.records, requeued.offsets) == (1, {0: (1, 2)})
@@ -105,7 +105,10 @@ def test_interrupted_requeue_never_appends_twice(lake: Lake, tmp_path: Path) -> 
     assert sorted((row["key"], row["value"]["amount"]) for row in orders.read().collect()) == [(1, 1), (2, 2), (3, 1)]
     assert (
         requeue.resolve_claims(
-            log, lambda: quarantine.read_rows(log), partial(append_requeued, get_context(orders)), now=orders.clock
+            log,
+            lambda: quarantine.read_rows(log),
+            partial(append_requeued, get_context(orders)),
+            now=get_context(orders).clock,
         )
         == 0
     )
@@ -139,7 +142,7 @@ def test_restore_after_interrupted_requeue_keeps_one_copy(
 def test_drop_skips_claimed_records(lake: Lake, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     orders = create_topic(lake, tmp_path)
     orders.append([make_record(1, amount=-1), make_record(2, amount=-2), make_record(3)])
-    log = orders.log
+    log = get_context(orders).log
 
     def requeues() -> None:
         assert quarantine.claim(log, quarantine.read_rows(log).filter("key = 1"), "requeue-beside") == 1

@@ -9,6 +9,7 @@ from typing import TYPE_CHECKING, Any
 import pytest
 
 from lakelog import GateFailed
+from lakelog.api.binding.access import get_context
 from tests.conftest import Clock
 from tests.quality.folders import make_metric_rule, rows, stock, write
 from tests.tables import read_versions
@@ -78,7 +79,12 @@ def test_table_has_summary_row_and_one_row_per_rule(lake: Lake, tmp_path: Path, 
         most: ("expect_column_max_to_be_between", "warning", "passed", "200", None, None),
     }
     for row in by_rule.values():
-        assert (row["run"], row["uuid"], row["topic"], row["door"]) == (appended.run, topic.log.uuid, "t", "append")
+        assert (row["run"], row["uuid"], row["topic"], row["door"]) == (
+            appended.run,
+            get_context(topic).log.uuid,
+            "t",
+            "append",
+        )
         assert (row["version"], row["at"].timestamp()) == (appended.version, clock.now / 1000)
     details = json.loads(by_rule[None]["details"])
     assert (details["records"], details["quarantined"]) == (4, 1)

@@ -7,6 +7,7 @@ from typing import Any
 import pytest
 
 from lakelog import Conflict, Lake
+from lakelog.api.binding.access import get_context
 from lakelog.metadata.tail import read_log_end
 from tests.oracle import Model, Record, Rule
 from tests.races.operations import OPERATIONS
@@ -67,7 +68,7 @@ def test_cleaner_with_writers_and_merger_loses_nothing(lake: Lake) -> None:
     assert {
         row["key"]: (row["_offset"], row["value"]) for row in topic.latest().collect() if row["key"] != "end"
     } == wanted
-    active = read_log_end(topic.log).tails[0].active
+    active = read_log_end(get_context(topic).log).tails[0].active
     log = {row["offset"]: (row["key"], row["value"]) for row in topic.read().select("offset", "key", "value").collect()}
     reported = {offset: (record.key.decode(), record.value.decode()) for offset, record in enumerate(model.log[0])} | {
         6 * appends: ("end", "active")

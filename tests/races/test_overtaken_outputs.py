@@ -52,7 +52,7 @@ def test_publish_of_an_audited_version_does_not_undo_a_later_publish(lake, monke
     publish_topic(get_context(topic), version=audited)
     assert list_retries(caplog) == [f"{CHANGED}; attempt 2"]
     assert read_published(topic) == [*ROWS[:3], (4, "newer"), (5, "e")]
-    assert state.is_due(topic.log)
+    assert state.is_due(get_context(topic).log)
 
 
 def test_export_stops_if_a_key_is_erased_before_it_is_registered(lake, tmp_path, monkeypatch):
@@ -76,7 +76,9 @@ def test_two_erasures_leave_an_export_whole(lake, tmp_path, monkeypatch, step):
     topic.export(directory)
 
     def erase(number):
-        return export_registry.erase_keys(topic.log, KeyDigests.from_keys(topic.log, [{"id": number}]).digests)
+        return export_registry.erase_keys(
+            get_context(topic).log, KeyDigests.from_keys(get_context(topic).log, [{"id": number}]).digests
+        )
 
     def overtake_at_next_listing():
         run_before_first_call(monkeypatch, manifest, "list_files", lambda: erase(2))

@@ -5,6 +5,7 @@ import re
 import pytest
 
 from lakelog import OffsetOutOfRange
+from lakelog.api.binding.access import get_context
 from lakelog.api.operations.appending import sync
 from lakelog.api.operations.merge import confirm_merged
 from lakelog.erasure import erase, published
@@ -42,8 +43,8 @@ def append(topic, email, *ids):
 
 def start_merge(topic):
     """Plan a merge and return its commit, which a later intent does not stop."""
-    plan = plan_merge(topic.log, MergeOptions(), now=topic.clock(), known=None)
-    return lambda: commit_merge(topic.log, plan)
+    plan = plan_merge(get_context(topic).log, MergeOptions(), now=get_context(topic).clock(), known=None)
+    return lambda: commit_merge(get_context(topic).log, plan)
 
 
 def list_rows(records):
@@ -125,7 +126,7 @@ def test_rollback_of_a_slow_restore_keeps_an_erasure(topic, other, monkeypatch):
     topic.merge()
 
     def set_property():
-        topic.log.spark.sql(f"ALTER TABLE {topic.silver.sql()} SET TBLPROPERTIES ('team' = 'orders')")
+        get_context(topic).log.spark.sql(f"ALTER TABLE {topic.silver.sql()} SET TBLPROPERTIES ('team' = 'orders')")
 
     def finish_and_erase():
         other.erase({"id": 1})
@@ -133,7 +134,7 @@ def test_rollback_of_a_slow_restore_keeps_an_erasure(topic, other, monkeypatch):
 
     run_before_first_call(monkeypatch, restore, "_overwrite", finish_and_erase)
     topic.restore("good")
-    assert list_rows(tables.read(topic.log.spark, topic.silver).filter("bucket >= 0")) == ROWS[1:]
+    assert list_rows(tables.read(get_context(topic).log.spark, topic.silver).filter("bucket >= 0")) == ROWS[1:]
     topic.publish()
     assert (read_published(topic), topic.verify().problems) == (ROWS[1:], [])
 
@@ -143,8 +144,8 @@ def test_next_run_purges_an_erased_key_that_a_killed_restore_brought_back(topic,
     """Another process has finished the restore and erased a key. The slow one still commits, and dies."""
     version = without_spark(topic).status().silver_version
     topic.erase({"id": 1})
-    return_to_version(topic.log, version, rewrite=is_rewrite)
-    assert confirm_merged(without_spark(topic).log) is None
+    return_to_version(get_context(topic).log, version, rewrite=is_rewrite)
+    assert confirm_merged(get_context(without_spark(topic)).log) is None
     topic.merge()
     topic.publish()
     assert list_rows(tables.read(topic.spark, topic.silver).filter("bucket >= 0")) == read_published(topic) == ROWS[1:]

@@ -146,7 +146,7 @@ def tied_delete(bed, measure):
 
 @case
 def adopted_key(bed, measure):
-    adopted_keys.record_newest_version(load(bed).log)
+    adopted_keys.record_newest_version(get_context(load(bed)).log)
     topic = bed.lake.topic("t")
     with measure:
         result = topic.append(select_rows(bed, bed.rows - CHANGES, bed.rows + 1, "0 AS rev", "'late' AS name"))

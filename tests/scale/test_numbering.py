@@ -7,6 +7,7 @@ from collections import Counter
 import pytest
 
 from lakelog import LakelogWarning
+from lakelog.api.binding.access import get_context
 from lakelog.ingest.staging.numbering import GroupCount, Slices
 from lakelog.storage import frames, scratch, tables
 from tests.scale.sizes import lower_limits
@@ -70,7 +71,7 @@ def test_offsets_of_an_append_and_a_copy_follow_the_input(lake, spark, tmp_path,
     valid = [number for number in range(60) if number not in invalid]
     stored = read_ids(topic)
     assert stored == number_in_order(valid, partitions)
-    for row in tables.read(spark, topic.log.quarantine).collect():
+    for row in tables.read(spark, get_context(topic).log.quarantine).collect():
         before = [number for number in valid if number < row["record"] and partitions[number] == row["partition"]]
         assert row["position"] == len(before)
 

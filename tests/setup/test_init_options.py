@@ -8,6 +8,7 @@ from pathlib import Path
 import pytest
 
 from lakelog import InvalidConfig, Lake, LakelogError, LakelogWarning
+from lakelog.api.binding.access import get_context
 from lakelog.project.settings import load
 from lakelog.setup.keywords import parse_source_assignments
 from tests.sources.kafka.broker import running
@@ -220,5 +221,5 @@ def test_mirror_gets_the_partitions_of_its_source(lake, tmp_path):
         produce(broker, "t", [Message(1, b'{"id": 1}', b'{"qty": 5}')])
         with pytest.warns(LakelogWarning, match="Reading the keys as json"):
             lake.run(lake.init("t", f"kafka://{broker.address}/t", mirror=True, options={"kafka.client.rack": "a"}))
-    assert lake.topic("t").log.partitions == 2
+    assert get_context(lake.topic("t")).log.partitions == 2
     assert read_published(lake) == [{"id": 1, "qty": 5}]

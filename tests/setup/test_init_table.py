@@ -6,6 +6,7 @@ from pathlib import Path
 import pytest
 
 from lakelog import Lake, LakelogWarning, NotFound
+from lakelog.api.binding.access import get_context
 from lakelog.publishing import target
 from lakelog.sources.locations import describe_source
 
@@ -23,7 +24,7 @@ def shop(spark):
 
 
 def read_published(lake):
-    return lake.spark.table(target.locate(lake.topic("orders").log).sql())
+    return lake.spark.table(target.locate(get_context(lake.topic("orders")).log).sql())
 
 
 def test_location_names_the_kind_of_source(tmp_path):

@@ -84,8 +84,8 @@ def test_older_change_in_the_source_does_not_stand_in_for_a_row(spark, lake, tmp
     write_deltalake(tmp_path / "events", pyarrow.table({"id": [1, 2, 3], "rev": [1, 2, 3]}))
     source = TableSource(str(tmp_path / "events"))
     remainders = [(source, source.find_remainder(get_context(topic)))]
-    rows = read_fresh_rows(topic.log, read_topic_state(topic.log))
+    rows = read_fresh_rows(get_context(topic).log, read_topic_state(get_context(topic).log))
     lost, is_exact = select_lost_rows(
-        topic.log, rows, remainders, gaps=[Gap(0, 0, 4)], certain=[], doubts_flagged=False
+        get_context(topic).log, rows, remainders, gaps=[Gap(0, 0, 4)], certain=[], doubts_flagged=False
     )
     assert (sorted(row["key"]["id"] for row in lost.collect()), is_exact) == ([1, 4], True)

@@ -10,6 +10,7 @@ from pathlib import Path
 import pytest
 
 from lakelog import InvalidRequest, Lake, LakelogWarning, NotFound
+from lakelog.api.binding.access import get_context
 from lakelog.publishing import target
 from lakelog.storage.statement import override_conf
 from tests.platforms.connect_server import connect_to
@@ -28,7 +29,9 @@ def load_orders(lake, inbox):
         lake.run(lake.init("orders", inbox, key_columns="id", order_by="none"))
         topic = lake.topic("orders")
         if name == "good.csv":
-            lake.spark.sql(f"ALTER TABLE {target.locate(topic.log).sql()} ALTER COLUMN amount COMMENT 'in cents'")
+            lake.spark.sql(
+                f"ALTER TABLE {target.locate(get_context(topic).log).sql()} ALTER COLUMN amount COMMENT 'in cents'"
+            )
     return topic
 
 
@@ -134,7 +137,7 @@ def test_undone_states_stay_on_the_timeline(lake, tmp_path):
     assert (reverted.operation, restored.operation, restored.updated, restored.deleted) == ("revert", "restore", 1, 1)
     assert (Path(bad.files[0]).name, bad.snapshots) == ("wrong.csv", ["before"])
     assert [to_amounts(orders.latest(state.version)) for state in (reverted, restored, bad)] == [{}, GOOD, BAD]
-    lake.spark.sql(f"DELETE FROM {target.locate(orders.log).sql()}")
+    lake.spark.sql(f"DELETE FROM {target.locate(get_context(orders).log).sql()}")
     with pytest.raises(NotFound, match="rows from another writer"):
         orders.latest(f"published:{restored.published_version + 1}")
 
@@ -193,7 +196,7 @@ def test_every_name_in_a_catalog_over_connect(spark, tmp_path):
         client.sql(f"CREATE SCHEMA {schema}")
         lake = Lake(client, schema)
         orders = load_orders(lake, tmp_path / "in")
-        published = target.locate(orders.log)
+        published = target.locate(get_context(orders).log)
         bad, good, _ = orders.versions()
         assert (bad.published_version, good.published_version) == (3, 1)
         assert lake.sql(f"DESCRIBE HISTORY {schema}.orders").count() == 3

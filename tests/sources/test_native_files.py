@@ -42,10 +42,10 @@ def test_a_run_knows_the_ledger_after_its_append(stored, tmp_path, monkeypatch):
         commit_cache.watch(None, topic.bronze)
         source.append(get_context(topic))
     with act_as_another_process():
-        entries = ledger.read_entries(topic.log, *source.identities)
+        entries = ledger.read_entries(get_context(topic).log, *source.identities)
     monkeypatch.delattr(ledger, "read_token_rows")
 
-    assert ledger.read_entries(topic.log, *source.identities) == entries
+    assert ledger.read_entries(get_context(topic).log, *source.identities) == entries
     assert list(entries) == ["a.parquet"]
 
 

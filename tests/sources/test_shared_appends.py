@@ -5,6 +5,7 @@ import json
 import pytest
 
 from lakelog import GateFailed, InvalidRecords, InvalidRequest
+from lakelog.api.binding.access import get_context
 from lakelog.checks import redelivery
 from lakelog.ingest.sharing import FileIndex
 from lakelog.log import append
@@ -129,7 +130,7 @@ def test_another_file_hides_no_hazard(create, loaded, waiting, rejected, problem
     inbox = create([], {**BY_QTY, "tombstone.unversioned": "win_by_offset"}, key="id STRING")
     inbox.source["delete_when"] = "op = 'D'"
     if "deleted" in problem:
-        redelivery.enable_check(inbox.topic.log, redelivery.TIED_DELETES)
+        redelivery.enable_check(get_context(inbox.topic).log, redelivery.TIED_DELETES)
     inbox.write("csv", f"id,qty,op\n{loaded}")
     inbox.load()
     inbox.write("csv", *[f"id,qty,op\n{text}" for text in waiting])

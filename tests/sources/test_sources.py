@@ -294,7 +294,7 @@ def test_csv_files_share_a_batch_by_header_not_by_first_line(inbox: Path) -> Non
     for number, text in enumerate(texts):
         (inbox / f"{number}.csv").write_text(text, encoding="utf-8")
     topic: Any = SimpleNamespace(config=SimpleNamespace(text=lambda name: ""), types=Types(StringType(), StringType()))
-    topic.log = SimpleNamespace(spark=None)
+    get_context(topic).log = SimpleNamespace(spark=None)
     source = DirectorySource(str(inbox))
     plan = plan_loads(source, list_files(str(inbox), recursive=False), {}, Contents(), find_copies=False)
     groups = batches.group_loads(get_context(topic), source, plan.loads, Contents())

@@ -104,7 +104,10 @@ def test_commit_file_matches_describe_history(lake: Lake) -> None:
 def test_append_sees_other_writers_settings_and_records(lake: Lake) -> None:
     own_topic = create_topic(lake, "t")
     own_topic.append([make_record("a")])
-    assert read_log_end(own_topic.log, known=get_context(own_topic).cached_end) is get_context(own_topic).cached_end
+    assert (
+        read_log_end(get_context(own_topic).log, known=get_context(own_topic).cached_end)
+        is get_context(own_topic).cached_end
+    )
     lake.spark.sql(f"ALTER TABLE {own_topic.bronze.sql()} SET TBLPROPERTIES ('lakelog.max.message.bytes' = '5')")
     before = read_versions(lake.root, "t")
     with pytest.raises(InvalidRecords, match="max.message.bytes=5"):
@@ -151,7 +154,7 @@ def test_topic_widened_deleted_or_recreated_during_append(lake: Lake) -> None:
     def overtaken(name: str, meanwhile: Callable[[Topic], object]) -> tuple[TopicLog, Callable[[], object]]:
         topic = lake.create_topic(name, key="STRING", value="n INT")
         topic.append([{"key": "before", "value": {"n": 1}}])
-        log, captured, now = topic.log, read_log_end(topic.log), lake.clock()
+        log, captured, now = get_context(topic).log, read_log_end(get_context(topic).log), lake.clock()
         batch = staging.stage_request(
             log, parse_request(lake.spark, [{"key": "k", "value": {"n": 2}}], None, topic.types), now
         )
@@ -201,14 +204,19 @@ def test_topic_widened_deleted_or_recreated_during_append(lake: Lake) -> None:
 def test_concurrent_append_to_another_partition_is_merged(lake: Lake) -> None:
     """The guard ignores other partitions, so their cached ends must not be trusted afterwards."""
     own_topic, other = create_topic(lake, "t", partitions=2), lake.topic("t")
-    captured, now = read_log_end(own_topic.log), lake.clock()
+    captured, now = read_log_end(get_context(own_topic).log), lake.clock()
     batch = staging.stage_request(
-        own_topic.log, parse_request(lake.spark, [make_record("a", 0)], None, own_topic.types), now
+        get_context(own_topic).log, parse_request(lake.spark, [make_record("a", 0)], None, own_topic.types), now
     )
     other.append([make_record("b", 1)])
 
     version, _, end = bronze.append(
-        own_topic.log, batch, batch_id="x", now=now, conditions=bronze.AppendConditions(), captured=captured
+        get_context(own_topic).log,
+        batch,
+        batch_id="x",
+        now=now,
+        conditions=bronze.AppendConditions(),
+        captured=captured,
     )
 
     assert (version, end) == (captured.version + 2, None)
@@ -222,16 +230,16 @@ def test_only_appends_are_tracked_through_commit_metadata(lake: Lake) -> None:
     own_topic, other = create_topic(lake, "t", partitions=3), lake.topic("t")
     own_topic.append([make_record("a", 0)])
     known = get_context(own_topic).cached_end
-    assert advance_log_end(own_topic.log, known) == known
+    assert advance_log_end(get_context(own_topic).log, known) == known
     other.append([make_record("b", 1), make_record("c", 2)])
     other.configure({"segment.ms": 1})
-    assert advance_log_end(own_topic.log, known) is None
+    assert advance_log_end(get_context(own_topic).log, known) is None
     own_topic.append([make_record("d", 0)])
     known = get_context(own_topic).cached_end
     lake.clock.tick(10)
     other.append([make_record("e", 0)], token="e")
     other.append([make_record("f", 2)])
-    advanced, read = advance_log_end(own_topic.log, known), read_log_end(own_topic.log)
+    advanced, read = advance_log_end(get_context(own_topic).log, known), read_log_end(get_context(own_topic).log)
     assert (advanced.version, advanced.tails, advanced.batch, advanced.file, advanced.ends()) == (
         read.version,
         read.tails,
@@ -246,7 +254,7 @@ def test_only_appends_are_tracked_through_commit_metadata(lake: Lake) -> None:
     again = create_topic(lake, "t", partitions=3)
     for key in "abcdefg":
         again.append([make_record(key, 0)])
-    assert advance_log_end(own_topic.log, known) is None
+    assert advance_log_end(get_context(own_topic).log, known) is None
     assert own_topic.append([make_record("h", 0)]).offsets == {0: (7, 8)}
 
 
@@ -254,12 +262,16 @@ def test_only_appends_are_tracked_through_commit_metadata(lake: Lake) -> None:
 def test_guard_bypasses_the_spark_cache(lake: Lake) -> None:
     """Spark's cache misses other processes' commits, which would let the guard assign duplicate offsets."""
     topic = create_topic(lake, "t")
-    captured, now = read_log_end(topic.log), lake.clock()
+    captured, now = read_log_end(get_context(topic).log), lake.clock()
     tables.read(lake.spark, topic.bronze).cache().count()
     write_long_log(Path(lake.root) / "t" / "bronze", 3, now - 3)
-    batch = staging.stage_request(topic.log, parse_request(lake.spark, [make_record("a")], None, topic.types), now)
+    batch = staging.stage_request(
+        get_context(topic).log, parse_request(lake.spark, [make_record("a")], None, topic.types), now
+    )
 
-    bronze.append(topic.log, batch, batch_id="x", now=now, conditions=bronze.AppendConditions(), captured=captured)
+    bronze.append(
+        get_context(topic).log, batch, batch_id="x", now=now, conditions=bronze.AppendConditions(), captured=captured
+    )
     assert lake.topic("t").ends() == {0: 4}
     tables.read(lake.spark, topic.bronze).cache().count()
     assert topic.append([make_record("b")]).offsets == {0: (4, 5)}

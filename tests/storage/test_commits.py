@@ -12,6 +12,7 @@ from typing import TYPE_CHECKING, Any
 import pytest
 
 from lakelog import Lake
+from lakelog.api.binding.access import get_context
 from lakelog.errors import Conflict, ExpectedOffsetMismatch, InvalidRequest, NotFound, Refused
 from lakelog.latest import rebuild
 from lakelog.log import bronze
@@ -62,7 +63,7 @@ def test_repeated_token_returns_original_version_after_many_commits(lake: Lake, 
         (table / "_delta_log" / f"{version:020}.json").write_text(json.dumps({"commitInfo": commit}) + "\n")
     again = lake.topic("t").append([make_record("a")], token="one")
     assert (again.repeated, again.version, again.offsets) == (True, first.version, first.offsets)
-    assert bronze.find_batch_version(topic.log, "a batch that never was") is None
+    assert bronze.find_batch_version(get_context(topic).log, "a batch that never was") is None
     assert read_table_version(table) == 103
 
 
@@ -246,7 +247,7 @@ def test_replace_does_not_create_a_missing_latest_table(lake: Lake) -> None:
     topic = lake.create_topic("t", key="STRING", value="STRING")
     lake.delete_topic("t")
     with pytest.raises((NotFound, Refused)):
-        rebuild.create(topic.log, {0: LogPosition(0, 0, None)}, [], replace=True, now=lake.clock())
+        rebuild.create(get_context(topic).log, {0: LogPosition(0, 0, None)}, [], replace=True, now=lake.clock())
     assert not Path(lake.root, "t", "silver", "_delta_log").exists()
 
 

@@ -106,14 +106,14 @@ def test_idle_table_source_and_stale_guard(lake, spark, tmp_path, monkeypatch):
             first.write_text(re.sub(r'"modificationTime":\d+', '"modificationTime":1000', first.read_text()))
         os.utime(first, (2, 2))
         sources.append(TableSource(str(tmp_path / name), starting_version=1))
-    stale = read_log_end(topic.log)
+    stale = read_log_end(get_context(topic).log)
     with override_conf(spark, {"spark.databricks.delta.optimizeWrite.enabled": "true"}), simulate_serverless(spark):
         with pytest.raises(Refused, match="expired"):
             append_from(get_context(topic), sources[:1])
         append_from(get_context(topic), sources[1:])
         rows = tables.read(spark, topic.bronze).filter("key IS NOT NULL")
         assert [row["key"] for row in rows.collect()] == ["b"]
-        assert guard.insert(topic.log, rows, stale.tails, None, now=0, count=1, user_metadata="{}") is None
+        assert guard.insert(get_context(topic).log, rows, stale.tails, None, now=0, count=1, user_metadata="{}") is None
     assert tables.read_latest_version(spark, topic.bronze) == 1
 
 
@@ -123,11 +123,11 @@ def test_a_snapshot_is_scanned_without_the_noop_format(lake, spark):
     topic.append([{"id": 1, "tags": {"a": 1}}])
     topic.merge()
     topic.snapshot("kept")
-    entry = time_travel.find_snapshot(topic.log, "kept")
+    entry = time_travel.find_snapshot(get_context(topic).log, "kept")
     with simulate_serverless(spark):
-        time_travel.require_readable(topic.log, entry)
+        time_travel.require_readable(get_context(topic).log, entry)
         for file in Path(topic.silver.path).glob("bucket=0/*.parquet"):
             # The footer stays intact.
             file.write_bytes(b"PAR1" + bytes(20) + file.read_bytes()[24:])
         with pytest.raises(Damaged, match="kept"):
-            time_travel.require_readable(topic.log, entry)
+            time_travel.require_readable(get_context(topic).log, entry)

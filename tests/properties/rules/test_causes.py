@@ -8,6 +8,7 @@ import pytest
 from deltalake import write_deltalake
 
 from lakelog import Lake
+from lakelog.api.binding.access import get_context
 from lakelog.comparison.scope import NO_SOURCES
 from lakelog.comparison.verdict import judge
 from lakelog.model.names import TableRef
@@ -66,6 +67,8 @@ def test_each_pair_of_records_gets_its_cause(lake, tmp_path):
     write_deltalake(table.path, pyarrow.Table.from_pylist(theirs))
 
     for is_trial in (False, True):
-        verdict = judge(topic.log, {}, table, version=0, scope=NO_SOURCES, is_trial=is_trial, is_loaded=True)
+        verdict = judge(
+            get_context(topic).log, {}, table, version=0, scope=NO_SOURCES, is_trial=is_trial, is_loaded=True
+        )
         found = dict(collect(verdict.differences.rows.select("key.id", "cause")))
         assert_same_by_key(found, {key: case.find_cause(is_trial) for key, case in CASES.items()}, CASES)

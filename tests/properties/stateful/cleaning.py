@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from lakelog.api.binding.access import get_context
 from lakelog.latest import rebuild
 from lakelog.metadata import segments
 from lakelog.metadata.progress import open_silver
@@ -13,7 +14,7 @@ from tests.properties.stateful.operations import _follow_partial_clean, _within_
 
 
 def read_checkpoints(episode) -> dict[int, int]:
-    log = episode.reader.log
+    log = get_context(episode.reader).log
     layout = segments.read(log, read_log_end(log, pin=True))
     return {index: partition.first_dirty for index, partition in layout.logs.items()}
 
@@ -52,7 +53,7 @@ def has_whole_log(episode) -> bool:
 @operation(1.5, when=has_whole_log)
 def rebuild_latest(episode):
     """Compute the latest table from the compacted log, as a repair does. No clean may have changed the result."""
-    log = episode.topic.log
+    log = get_context(episode.topic).log
     with _within_run(episode):
         known = rebuild.read_rebuild_baseline(log)
         end = read_log_end(log, pin=True)
@@ -73,7 +74,7 @@ def expired_deletes(episode):
         if winner.tombstone and (key, winner.offset) not in logged:
             earlier = [offset for other, offset in logged if other == key and offset < winner.offset]
             assert not earlier, f"{winner} has left the log before the offsets {earlier}"
-    rows = open_silver(episode.reader.log).select("SELECT `key` FROM t WHERE bucket >= 0")
+    rows = open_silver(get_context(episode.reader).log).select("SELECT `key` FROM t WHERE bucket >= 0")
     merged = {record.key for record in model.merged if (record.key, record.offset) in logged}
     lost = merged - {row["key"]["id"] for row in rows}
     assert not lost, f"the latest table has forgotten the keys {lost}, which the log still has"

@@ -270,7 +270,7 @@ def _follow_dump(episode, messages):
 
 
 def _list_dump_ids(episode):
-    return {dump.id for dump in list_dumps(Appends(episode.reader.log))}
+    return {dump.id for dump in list_dumps(Appends(get_context(episode.reader).log))}
 
 
 def _select_records(model, loads):

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from lakelog import Lake
+from lakelog.api.binding.access import get_context
 from lakelog.metadata.tail import read_log_end
 from tests.conftest import NOON
 from tests.oracle import Model, Record, Rule
@@ -100,7 +101,7 @@ def is_cleaned(operation: Operation, lake: Lake, other_first: bool, begun: bool)
     operation.call(lake)
     holds(topic, *batches)
     winners = {(index, offset) for (index, _), (offset, _) in model(tuple(batches)).latest().items()}
-    first = {index: tail.active for index, tail in read_log_end(topic.log).tails.items()}
+    first = {index: tail.active for index, tail in read_log_end(get_context(topic).log).tails.items()}
     remaining = {(row["partition"], row["offset"]) for row in topic.read().collect()}
     assert winners <= remaining and all(place in winners or place[1] >= first[place[0]] for place in remaining)
     version = topic.status().bronze_version

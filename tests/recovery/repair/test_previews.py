@@ -4,6 +4,7 @@ import pytest
 from deltalake import DeltaTable
 
 from lakelog import Conflict, Damaged, NotFound
+from lakelog.api.binding.access import get_context
 from lakelog.cli.console.output import print_repaired
 from lakelog.maintenance import configure, maintain
 from lakelog.snapshots import time_travel
@@ -17,7 +18,7 @@ def test_vacuumed_snapshot_is_reported(lake, monkeypatch, capsys, tmp_path):
     for name in ("old", "new"):
         topic.append([{"key": 1, "value": name}])
         topic.snapshot(name, keep="90 days")
-    assert time_travel.describe_lost_snapshots(topic.log) == []
+    assert time_travel.describe_lost_snapshots(get_context(topic).log) == []
     DeltaTable(topic.silver.path).vacuum(retention_hours=0, enforce_retention_duration=False, dry_run=False)
     verified = topic.verify()
     (warning,) = verified.warnings
@@ -44,12 +45,12 @@ def test_vacuumed_snapshot_is_reported(lake, monkeypatch, capsys, tmp_path):
     with monkeypatch.context() as patch:
         # Both snapshots have outlived the table's retention.
         patch.setattr(maintain, "read_commit_ages", lambda spark, table: dict.fromkeys(range(10), 10**12))
-        assert maintain.promote(topic.log, now=lake.clock()) == ["new"]
+        assert maintain.promote(get_context(topic).log, now=lake.clock()) == ["new"]
     # As on remote storage, where individual files are not checked.
     monkeypatch.setattr(time_travel, "resolve_local_path", lambda spark, path: None)
-    assert time_travel.describe_lost_snapshots(topic.log) == [warning]
+    assert time_travel.describe_lost_snapshots(get_context(topic).log) == [warning]
     topic.delete_snapshot("old")
-    assert time_travel.describe_lost_snapshots(topic.log) == []
+    assert time_travel.describe_lost_snapshots(get_context(topic).log) == []
 
 
 def test_repair_dry_run_predicts_the_repair(lake, cli):

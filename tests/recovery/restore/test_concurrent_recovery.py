@@ -6,6 +6,7 @@ from typing import TYPE_CHECKING
 
 import pytest
 
+from lakelog.api.binding.access import get_context
 from lakelog.metadata.progress import read_progress
 from lakelog.recovery.restore import restore
 from lakelog.storage import tables
@@ -24,7 +25,7 @@ def test_later_appends_are_not_quarantined(lake: Lake, monkeypatch: pytest.Monke
     append_records(orders, b="1")
     run_before_first_call(monkeypatch, restore, "_quarantine_leaving", lambda: append_records(lake.topic("t"), x="1"))
     orders.restore("s")
-    rows = tables.read(lake.spark, orders.log.quarantine).collect()
+    rows = tables.read(lake.spark, get_context(orders).log.quarantine).collect()
     assert [(row["key"], row["epoch"]) for row in rows] == [("b", 0)], "x is in the log; a requeue would duplicate it"
     orders.merge()
     assert read_live(orders) == {"a": "1", "x": "1"}
@@ -52,7 +53,7 @@ def test_later_merges_are_not_reverted(lake: Lake, monkeypatch: pytest.MonkeyPat
     run_before_first_call(monkeypatch, restore, "_overwrite", goes_on)
     orders.restore("s")
     assert read_live(orders) == {"a": "1", "x": "1"}
-    assert not read_progress(orders.log).external, "the rollback must not look like a manual RESTORE"
+    assert not read_progress(get_context(orders).log).external, "the rollback must not look like a manual RESTORE"
     append_records(orders, y="1")
     orders.merge()
     assert (read_live(orders), orders.verify().problems) == ({"a": "1", "x": "1", "y": "1"}, [])

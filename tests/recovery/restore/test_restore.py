@@ -9,6 +9,7 @@ from typing import TYPE_CHECKING, Any
 import pytest
 
 from lakelog import Lake, Position
+from lakelog.api.binding.access import get_context
 from lakelog.errors import Conflict, Damaged, FencedEpoch, InvalidRequest, LogIncomplete, NotFound, Refused
 from lakelog.recovery.restore import restore
 from lakelog.storage import table_properties
@@ -238,11 +239,15 @@ def test_next_write_finishes_restore_and_fences_stale_merge(lake: Lake, monkeypa
     from lakelog.latest import upsert
     from lakelog.metadata.progress import LogPosition, read_progress
 
-    known = read_progress(orders.log)
+    known = read_progress(get_context(orders).log)
     version = read_versions(lake.root, "t")["bronze"] - 1
     append_records(other, b="1")
     late = upsert.prepare_upsert(
-        orders.log, known, {0: LogPosition(2, 0, "x"), 1: LogPosition(0, 0, None)}, bronze_version=version, now=0
+        get_context(orders).log,
+        known,
+        {0: LogPosition(2, 0, "x"), 1: LogPosition(0, 0, None)},
+        bronze_version=version,
+        now=0,
     ).commit()
     assert late is None, "the control rows changed after the merge read them"
     other.merge()

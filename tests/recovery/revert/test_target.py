@@ -7,6 +7,7 @@ from dataclasses import replace
 import pytest
 
 from lakelog import InvalidRequest, Lake, NotFound
+from lakelog.api.binding.access import get_context
 from lakelog.log.loads import Appends
 from lakelog.model.loads import BatchRow
 from lakelog.recovery.restore.plan import _skip_reverts
@@ -24,7 +25,7 @@ def root(tmp_path):
 
 @pytest.fixture
 def appends(root):
-    return Appends(Lake(root).topic("prices").log)
+    return Appends(get_context(Lake(root).topic("prices")).log)
 
 
 def name_files(appends, batch, **fields):

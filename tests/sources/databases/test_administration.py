@@ -11,6 +11,7 @@ import warnings
 import pytest
 
 from lakelog import Lake
+from lakelog.api.binding.access import get_context
 from lakelog.errors import Conflict, LakelogError
 from lakelog.ingest.messages.pgoutput import RELOAD, Decoder, Layout
 from lakelog.publishing.verify import verify_published
@@ -167,7 +168,7 @@ def test_damaged_published_row_is_repaired_and_reported(mode, postgres, spark, h
     assert_equal(postgres, "items", "items")
 
     damage_published("items", 7, tags=[None, "a"])
-    assert "differs from the latest table in 1 key" in verify_published(lake.topic("items").log)[0][0]
+    assert "differs from the latest table in 1 key" in verify_published(get_context(lake.topic("items")).log)[0][0]
 
 
 @pytest.mark.long

@@ -39,4 +39,4 @@ def take(topic: Topic, source: KafkaSource) -> Taken:
 
 
 def ends(topic: Topic) -> dict[int, int]:
-    return read_log_end(topic.log).ends()
+    return read_log_end(get_context(topic).log).ends()

@@ -9,6 +9,7 @@ from pathlib import Path
 import pytest
 
 from lakelog import InvalidRequest, Lake, Refused
+from lakelog.api.binding.access import get_context
 from lakelog.ingest.messages.schema_registry import URL
 from lakelog.model.mapping import RowMapping
 from lakelog.publishing import target
@@ -152,7 +153,7 @@ def test_avro_evolves_in_a_catalog(shop, spark, registry):
         lake = Lake(spark, schema)
         config = lake.init("orders", shop.uri, decode={"value": "avro", **registry.options}, yes=True)
         lake.run(config)
-        table = target.locate(lake.topic("orders").log).sql()
+        table = target.locate(get_context(lake.topic("orders")).log).sql()
         assert sorted(spark.table(table).collect()) == [("a", 1, "EUR"), ("b", 2, "NOK")]
 
         fee = {"name": "fee", "type": MONEY, "default": "d", "doc": "The shop's share"}

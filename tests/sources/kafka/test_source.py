@@ -13,6 +13,7 @@ import pytest
 from pyspark.sql import SparkSession
 
 from lakelog import BatchAppender, Conflict, GateFailed, InvalidRecords, InvalidRequest, Lake, NotFound, Refused
+from lakelog.api.binding.access import get_context
 from lakelog.metadata.tail import read_log_end
 from lakelog.sources.kafka import reader as kafka
 from lakelog.sources.kafka.reader import Connection
@@ -107,7 +108,7 @@ def test_data_loss_is_reported(lake: Lake, broker: Broker) -> None:
     topic, source = lake.create_topic("gone", partitions=2), KafkaSource("gone", broker.address, mirror=True)
     topic.snapshot("nothing")
     assert (take(topic, source).records, sorted(log(topic))) == (3, [(0, 4), (0, 5), (1, 0)])
-    state = read_log_end(topic.log).tails[0].state
+    state = read_log_end(get_context(topic).log).tails[0].state
     assert (state.origin, state.start, state.mirror) == (4, 4, "kafka gone")
     topic.merge()
 

@@ -79,6 +79,6 @@ def test_first_run_completes_pending_operation(
     with monkeypatch.context() as cut_off:
         cut_off.setattr(configure, "complete_type_change", lambda *args, **kwargs: None)
         topic.configure(value="STRING")
-    assert read_log_end(topic.log).intent is not None
+    assert read_log_end(get_context(topic).log).intent is not None
     assert take(topic, KafkaSource(name, broker.address, mirror=mirror)).records == 1
-    assert read_log_end(topic.log).intent is None
+    assert read_log_end(get_context(topic).log).intent is None

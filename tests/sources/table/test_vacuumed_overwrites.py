@@ -24,6 +24,6 @@ def test_overwrite_without_a_feed_expires_with_the_version_before_it(lake, tmp_p
     table.write({3: 30}, mode="overwrite")
     append_from(get_context(topic), [source])
 
-    entries = Appends(topic.log).entries
+    entries = Appends(get_context(topic).log).entries
     assert len(entries) == 2
-    assert [TableVersion.of(entry).version for entry in source.select_expired(topic.log, entries)] == [1]
+    assert [TableVersion.of(entry).version for entry in source.select_expired(get_context(topic).log, entries)] == [1]

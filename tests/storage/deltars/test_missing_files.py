@@ -303,7 +303,7 @@ def test_engines_agree_on_log_problems(root: str, tmp_path: Path, spark: SparkSe
         topic = Lake(spark, str(copy)).topic("orders")
         damage(copy / "orders" / "bronze")
         problems = native_inspection.find_problems(Table(TableRef(str(copy / "orders" / "bronze"))), topic.partitions)
-        assert problems == spark_inspection.check_log(topic.log)[1]
+        assert problems == spark_inspection.check_log(get_context(topic).log)[1]
         assert wrong in "; ".join(problems) and bool(wrong) == bool(problems), (wrong, problems)
         restore_to_latest(copy / "orders" / "bronze")
         for opened_lake in (Lake(str(copy)), Lake(spark, str(copy))):

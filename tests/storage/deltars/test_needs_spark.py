@@ -14,6 +14,7 @@ from deltalake import DeltaTable
 from pyspark.sql.types import StringType, StructType
 
 from lakelog import InvalidRequest, Lake, NotReady, Topic
+from lakelog.api.binding.access import get_context
 from lakelog.api.binding.context import TopicContext
 from lakelog.api.binding.lake_table import TOPIC_PROPERTY_PREFIX
 from lakelog.model.results import Position, TopicStatus
@@ -167,7 +168,7 @@ def test_assigned_clock_reaches_operations(lake, monkeypatch, open_topic):
     lake.clock = lambda: 1
     topic, other = open_topic(lake), open_topic(lake)
     assert topic == other
-    topic.clock = lambda: 2
+    get_context(topic).clock = lambda: 2
     topic.status()
     other.status()
     assert times == [2, 1]

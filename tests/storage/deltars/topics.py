@@ -11,6 +11,7 @@ from typing import Any
 import pytest
 
 from lakelog import Lake
+from lakelog.api.binding.access import get_context
 from lakelog.maintenance import maintain
 from lakelog.model.config import TopicConfig
 from tests.storage.deltars.damages import list_commits
@@ -118,7 +119,7 @@ def _add_snapshots_and_groups(lake: Lake, clock: Any) -> None:
     many.snapshot("first", keep="400 days")
     # Promote the snapshot to a separate table, as maintain does when it outlives the retention.
     brief = TopicConfig({"snapshot.retention.ms": "1"}, {})
-    assert maintain.promote(dataclasses.replace(many.log, config=brief), now=clock()) == ["first"]
+    assert maintain.promote(dataclasses.replace(get_context(many).log, config=brief), now=clock()) == ["first"]
     many.append([{"key": "k1", "value": "later"}, {"key": "k2", "tombstone": True}])
     many.snapshot()
     many.commit("up-to-date", many.position())
