@@ -5,7 +5,9 @@ from dataclasses import replace
 import pytest
 
 from lakelog import InvalidConfig, InvalidRequest
+from lakelog.api.base_lake import system_clock
 from lakelog.project.settings import load
+from lakelog.run.leases import runs_table
 from lakelog.run.reporting.alerts import Alerts, build_body
 from lakelog.run.reporting.attention import HOUR_MS, list_findings, select_new
 from lakelog.run.run import build_unstarted
@@ -122,3 +124,22 @@ def test_input_that_needs_attention_is_told_once():
     assert tell((0, files[0]), (1, {}), (2, files[1])) == [1, 0, 1]
     ranges = [{**fields, "kind": "range"} for fields in files]
     assert tell((0, ranges[0]), (1, {}), (2, ranges[1]), (60, ranges[2])) == [1, 0, 0, 1]
+
+
+def test_what_the_webhook_missed_is_posted_by_the_next_run(receiver, tmp_path, cli):
+    def run(*statuses):
+        for receiver.status in statuses:
+            cli("run prices")
+        return [event for _, event in receiver.list_events()]
+
+    (tmp_path / "in").rmdir()
+    assert run(500, 500, 200, 200) == ["failed"]
+    (tmp_path / "in").mkdir()
+    assert run(500, 200, 200) == ["failed", "recovered"]
+
+    root = str(tmp_path / "lake")
+    report = replace(build_unstarted(root, "prices", InvalidRequest("x"), system_clock()), error=None)
+    runs_table.record(root, [report], None)
+    receiver.status = 500
+    Alerts(lambda text: None).send("env:HOOK", root, [replace(report, alerts=["1.csv was set aside."])], None)
+    assert run(500, 200, 200) == ["failed", "recovered", "attention"]

@@ -1,7 +1,8 @@
 """Record every run, successful or not, in ``_lakelog/runs`` (``lakelog_runs`` in a catalog).
 
-Rows with ``verb = 'run'`` are runs, and rows with ``verb = 'lease'`` are leases. A failure to record a run does not
-change its outcome; the report gives the reason. Every write adds a file, so the writers also compact the table.
+Rows with ``verb = 'run'`` are runs, rows with ``verb = 'lease'`` are leases, and one with ``verb = 'alert'`` has what a
+run could not post. A failure to record a run does not change its outcome; the report gives the reason. Every write adds
+a file, so the writers also compact the table.
 """
 
 from __future__ import annotations
@@ -9,7 +10,7 @@ from __future__ import annotations
 import json
 import logging
 import threading
-from collections.abc import Callable, Collection, Sequence
+from collections.abc import Callable, Collection, Mapping, Sequence
 from dataclasses import dataclass
 from typing import TYPE_CHECKING, Any
 from urllib.parse import unquote
@@ -34,6 +35,7 @@ if TYPE_CHECKING:
     from pyspark.sql import SparkSession
 
 ROW_TYPE = "run"
+UNSENT_ROW_TYPE = "alert"
 # The column ``error`` of a run that waited for another topic. Only a run that brought its topic up to date has NULL.
 WAITED = "WAITING"
 # The timeout for a delta-rs write after a signal or a failed start, in seconds.
@@ -59,7 +61,7 @@ class Expiry:
     kept: Collection[str]
 
     def get_time(self, last_verb: str | None) -> int:
-        """Return the time that applies to a file. ``lease`` sorts before ``run``, so the last verb shows any run."""
+        """Return the time that applies to a file. ``run`` sorts last, so the last verb shows any run."""
         return self.runs_ms if last_verb in (None, ROW_TYPE) else self.leases_ms
 
 
@@ -89,6 +91,16 @@ def record(root: str, runs: Sequence[Run], spark: SparkSession | None, *, urgent
             LOGGER.warning("%s: run %s was not recorded: %s", run.topic, run.run, reason)
         return reason
     return True
+
+
+def record_unsent(root: str, unsent: Sequence[tuple[Run, Mapping[str, Any]]], spark: SparkSession | None) -> None:
+    """Store beside each of these runs what the webhook has missed. It has the run's id and end, and expires with it."""
+    rows = [
+        (run.started_at, run.ended_at, run.run, UNSENT_ROW_TYPE, run.topic, None, json.dumps(content))
+        for run, content in unsent
+    ]
+    if spark is not None or not explain_unwritable(root):
+        append(spark, get_runs_table(root), rows)
 
 
 def append(spark: SparkSession | None, table: TableRef, rows: Sequence[tuple[Any, ...]]) -> None:

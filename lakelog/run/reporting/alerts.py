@@ -1,6 +1,7 @@
 """Post to a webhook when a topic's run starts to fail, finds it paused or has an alert, and when it succeeds again.
 
-The URL is a secret, so no message contains it. A webhook that fails only causes a warning.
+The URL is a secret, so no message contains it. A webhook that fails only causes a warning, and what it has missed is
+stored for the topic's next run to post.
 """
 
 from __future__ import annotations
@@ -26,6 +27,7 @@ from lakelog.run.interrupt import Interrupted
 from lakelog.run.leases import lease, runs_table
 from lakelog.run.reporting.freshness import read_last_runs
 from lakelog.storage.reader import open_table
+from lakelog.storage.session_state import get_user_session
 
 if TYPE_CHECKING:
     from pyspark.sql import SparkSession
@@ -47,12 +49,18 @@ class Alerts:
         # The result of `_identify` by topic. The key None stands for a failure that belongs to no topic.
         self._failing: dict[str | None, str] | None = None
         self._retry_at = 0.0
+        self._spark: SparkSession | None = None
         # A continuous run passes a topic's last report again in each cycle.
         self._last_runs: dict[str, str] = {}
         self._unsent: list[tuple[str, str]] = []
+        # The alerts that an earlier process could not post, by topic. They wait for a run of that topic.
+        self._inherited: dict[str, list[str]] = {}
+        # The last run of each topic beside which the unsent alerts are stored.
+        self._stored_runs: dict[str, str] = {}
 
     def recall(self, webhook: str | None, root: str, spark: SparkSession | None) -> None:
         """Find the topics whose last run failed, unless they are known. Call this before a run is recorded."""
+        self._spark = spark and get_user_session(spark)
         if webhook is None or self._failing is not None:
             return
         self._failing = {}
@@ -65,17 +73,23 @@ class Alerts:
             name: _identify(last.report["error"]) for name, last in last_runs.items() if last.report["error"]
         }
         self._failing |= {name: TOPIC_PAUSED for name, last in last_runs.items() if last.report.get("pause")}
+        for name, last in last_runs.items():
+            if last.unsent is not None:
+                self._inherited[name] = last.unsent["alerts"]
+                self._failing.pop(name, None)
+                if last.unsent["told"] is not None:
+                    self._failing[name] = last.unsent["told"]
 
     def send(self, webhook: str | None, root: str, reports: Sequence[Run], error: Mapping[str, Any] | None) -> None:
         """Post one message with the topics that changed. ``error`` is that of the whole run. Never raises."""
         if webhook is None:
             return
         for report in reports:
+            if _is_remembered(report):
+                self._unsent += [(report.topic, text) for text in self._inherited.pop(report.topic, ())]
             if self._last_runs.get(report.topic) != report.run:
                 self._last_runs[report.topic] = report.run
                 self._unsent += [(report.topic, text) for text in report.alerts]
-        if time.monotonic() < self._retry_at:
-            return
         failing = self._failing or {}
         # A topic that waits has neither failed nor recovered. The topic that it waits for is announced.
         reports = [report for report in reports if report.outcome != WAITING]
@@ -88,15 +102,44 @@ class Alerts:
         changed = [topic for topic, name in names.items() if name != failing.get(topic) and name not in IGNORED_ERRORS]
         if not changed and not self._unsent:
             return
-        try:
-            _post(webhook, build_body(root, {topic: errors[topic] for topic in changed}, self._unsent))
-        except Exception as failure:
-            self._retry_at = time.monotonic() + RETRY_SECONDS
-            self._warn(f"the alert was not sent: {_describe_failure(failure)}")
+        if not self._try_post(webhook, build_body(root, {topic: errors[topic] for topic in changed}, self._unsent)):
+            missed = {*changed, *(topic for topic, _ in self._unsent)}
+            self._store_unsent(root, [report for report in reports if report.topic in missed])
             return
         self._unsent = []
         known = {**failing, **{topic: names[topic] for topic in changed}}
         self._failing = {topic: name for topic, name in known.items() if name is not None}
+
+    def _try_post(self, webhook: str, body: Mapping[str, Any]) -> bool:
+        if time.monotonic() < self._retry_at:
+            return False
+        try:
+            _post(webhook, body)
+        except Exception as failure:
+            self._retry_at = time.monotonic() + RETRY_SECONDS
+            self._warn(f"the alert was not sent: {_describe_failure(failure)}")
+            return False
+        return True
+
+    def _store_unsent(self, root: str, reports: Sequence[Run]) -> None:
+        """Store each topic's alerts, and the state that the webhook was last ``told``, which its report contradicts."""
+        unsent = []
+        for report in reports:
+            if _is_remembered(report) and self._stored_runs.get(report.topic) != report.run:
+                self._stored_runs[report.topic] = report.run
+                alerts = [text for topic, text in self._unsent if topic == report.topic]
+                unsent.append((report, {"told": (self._failing or {}).get(report.topic), "alerts": alerts}))
+        try:
+            if unsent:
+                runs_table.record_unsent(root, unsent, self._spark)
+        except Exception as error:
+            self._warn(f"the alert was not stored either, so no later run sends it: {error}")
+
+
+def _is_remembered(report: Run) -> bool:
+    """Return whether the next process finds this report as its topic's last."""
+    is_ignored = report.outcome == WAITING or (report.error or {}).get("error") in IGNORED_ERRORS
+    return report.recorded is True and not is_ignored
 
 
 def _identify(error: Mapping[str, Any]) -> str:

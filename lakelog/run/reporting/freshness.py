@@ -29,11 +29,15 @@ MAX_CLOCK_SKEW_MS = 60_000
 
 
 class LastRun(NamedTuple):
-    """A topic's newest report with its end, and the end of its newest successful run, in epoch milliseconds."""
+    """A topic's newest report with its end, and the end of its newest successful run, in epoch milliseconds.
+
+    ``unsent`` is what that run could not post to the webhook, if anything.
+    """
 
     report: Mapping[str, Any]
     ended_ms: int
     succeeded_ms: int | None
+    unsent: Mapping[str, Any] | None = None
 
 
 @dataclass(frozen=True)
@@ -90,18 +94,20 @@ def read_last_runs(
         return {}
     ends = sorted({int(row["ended_ms"]) for row in rows})
     candidates = table.select(
-        f"SELECT topic, report, unix_millis(ended_at) AS ended_ms FROM t WHERE {condition}"  # noqa: S608
+        "SELECT topic, `verb`, run_id, report, unix_millis(ended_at) AS ended_ms FROM t"  # noqa: S608
+        f" WHERE ({condition} OR verb = '{runs_table.UNSENT_ROW_TYPE}')"
         f" AND ended_at >= :since AND unix_millis(ended_at) IN ({', '.join(map(str, ends))})",
         since=as_datetime(ends[0]).isoformat(timespec="seconds"),
     )
     newest: dict[str, LastRun] = {}
-    for row in candidates:
+    unsent = {row["run_id"]: json.loads(row["report"]) for row in candidates if row["verb"] != runs_table.ROW_TYPE}
+    for row in (row for row in candidates if row["verb"] == runs_table.ROW_TYPE):
         name = row["topic"]
         report = json.loads(row["report"])
         # Lease numbers order the runs that ended in the same millisecond.
         is_later = name not in newest or (report.get("lease") or 0) > (newest[name].report.get("lease") or 0)
         if row["ended_ms"] == times[name]["ended_ms"] and is_later:
-            newest[name] = LastRun(report, row["ended_ms"], times[name]["succeeded_ms"])
+            newest[name] = LastRun(report, row["ended_ms"], times[name]["succeeded_ms"], unsent.get(row["run_id"]))
     return newest
 
 
