@@ -21,7 +21,6 @@ from lakelog.errors import NOTHING_WRITTEN, TABLE_LOCKED, Conflict, InvalidReque
 from lakelog.model.names import TableRef
 from lakelog.model.text import Diagnosis
 from lakelog.model.waiting import wait_in_steps
-from lakelog.model.warning import warn
 from lakelog.storage import commit_cache, single_writer
 from lakelog.storage.location import is_connect_session, locate_schema, resolve_local_path
 from lakelog.storage.mounts import describe_host_only_locks
@@ -62,7 +61,7 @@ def table_lock(spark: SparkSession | None, table: TableRef, *, creating: bool = 
     Raises:
         Conflict: Another writer held the lock for `LOCK_TIMEOUT_SECONDS` seconds. Nothing was written.
         InvalidRequest: The lock file cannot be opened. Nothing was written.
-        NotReady: The file system has no locks, and no single writer is declared.
+        NotReady: The file system has no locks or only those of one host, and no single writer is declared.
     """
     # A delta-rs writer reads and commits under this lock. Spark's writes are tracked by `lock_for_commit`.
     with (
@@ -140,14 +139,17 @@ def _lock_file(lock: BaseFileLock) -> Iterator[None]:
 
 
 def _create_locks(file: str) -> _TableLocks:
-    """Create a table's locks, and warn if its mount may not share them between hosts."""
+    """Create a table's locks. Raise `NotReady` if its mount may not share them with a writer on another host."""
     from filelock import FileLock
 
-    if not single_writer.is_declared() and (mount := describe_host_only_locks(file)):
-        warn(
+    if mount := describe_host_only_locks(file):
+        problem = (
             f"{os.path.dirname(file)} is {mount}, where locks may exclude only the processes of this host."
-            " Writers on two hosts can lose commits. Write from one host only."
+            " Writers on two hosts can lose commits."
         )
+        # The declaration does not turn the locks off, so one host may still have several writers.
+        fix = f"If only one host writes to this lake, set the environment variable {single_writer.VARIABLE}=true."
+        single_writer.require_declared(Diagnosis(problem, fix))
 
     def share(descriptor: int) -> None:
         # Locking needs write access, so give it to whoever may write in the directory. Only the owner can do that.

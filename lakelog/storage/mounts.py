@@ -8,8 +8,8 @@ import re
 MOUNT_TABLE = "/proc/self/mountinfo"
 # Options with which a network file system keeps locks on the client.
 LOCAL_LOCK_OPTIONS = ("local_lock=all", "local_lock=flock", "nolock", "nobrl", "localflock")
-# FUSE file systems that no second host can mount.
-SINGLE_HOST_TYPES = ("fuse.fuse-overlayfs", "fuse.lxcfs", "fuse.snapfuse")
+# FUSE file systems that no second host can mount. The last two are the shared folders of Docker Desktop.
+SINGLE_HOST_TYPES = ("fuse.fuse-overlayfs", "fuse.lxcfs", "fuse.snapfuse", "fuse.grpcfuse", "fuse.osxfs")
 
 
 def describe_host_only_locks(path: str) -> str | None:

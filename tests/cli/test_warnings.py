@@ -7,18 +7,17 @@ job/test_alerts.py, ingest/test_hazards.py, ingest/test_order_files.py, api/test
 import json
 import logging
 import os
-import sys
 from pathlib import Path
 
 import pytest
 
 from lakelog import Lake, LakelogWarning
 from lakelog.job import entry
-from lakelog.storage import mounts
+from lakelog.model.warning import warn
+from lakelog.storage import lock
 from tests.administrator import vacuum_everything
 from tests.job.catalogs import create_schema
 
-TWO_HOSTS = "Writers on two hosts can lose commits"
 # Under this policy, a hazard is printed as a warning too.
 CREATE = "topic create t --key 'id INT' --value 'item STRING, rev INT' --set input.hazards=warn"
 
@@ -53,29 +52,27 @@ def expect(spark, cli, tmp_path, monkeypatch):
 
 @pytest.mark.long
 def test_every_entry_point_shows_a_warning(expect, spark, tmp_path, monkeypatch, capsys):
-    monkeypatch.setattr(
-        mounts, "MOUNT_TABLE", write("mounts", f"43 22 0:43 / {tmp_path.resolve()} rw - fuse.s3fs b rw")
-    )
-    expect(CREATE, TWO_HOSTS)
+    text = "Every write gives this warning."
+    get_lock_path = lock.get_lock_path
 
-    # As on Windows.
-    monkeypatch.setitem(sys.modules, "fcntl", None)
-    no_locks = "this operating system does not support locks"
-    configure('{directory = "./in", recursive = true}')
-    Path("in/loop").symlink_to(tmp_path / "in")
+    def warn_and_locate(*arguments):
+        warn(text)
+        return get_lock_path(*arguments)
+
+    monkeypatch.setattr(lock, "get_lock_path", warn_and_locate)
+    expect(CREATE, text)
     write("in/1.csv", "id,item,rev", "1,bolt,1")
-    result = expect("run t --json --debug", no_locks, "links to folders are not followed")
-    reported = " ".join(json.loads(result.out)["warnings"])
-    assert no_locks in reported and "links to folders" in reported
+    result = expect("run t --json --debug", text)
+    assert text in " ".join(json.loads(result.out)["warnings"])
     for choice in ("with the Spark writer", "the plan for a small table", "reading metadata with delta-rs"):
         assert choice in result.err
     assert logging.getLogger("lakelog").level == logging.NOTSET
 
     assert entry.run("run", ["--topic", "t"]) == 0
     printed = capsys.readouterr().err
-    assert printed.count(no_locks) == 1 and "DEBUG" not in printed
+    assert printed.count(text) == 1 and "DEBUG" not in printed
 
-    with pytest.warns(LakelogWarning, match=no_locks) as caught:
+    with pytest.warns(LakelogWarning, match=text) as caught:
         Lake(spark, "./lake").topic("t").configure({"segment.ms": 60_000})
     assert caught[0].filename == __file__
 

@@ -16,7 +16,7 @@ from lakelog.errors import InvalidRequest, NotFound, NotReady
 from lakelog.ingest.identity import expand_glob, identify_files
 from lakelog.ingest.inputs.opening import escape_path
 from lakelog.sources.files import listing as directory
-from lakelog.sources.files.listing import fingerprint_file, is_unchanged, list_files
+from lakelog.sources.files.listing import fingerprint_file, is_unchanged, list_files, list_linked_files
 from lakelog.storage.filesystem import _to_uri
 
 ODD = [
@@ -51,7 +51,7 @@ def test_special_characters_in_file_names(tmp_path: Path, prefix: str) -> None:
     assert escape_path(f"{tmp_path}/*.csv") == f"{tmp_path}/*.csv"
 
 
-def test_directory_symlinks_are_not_followed(tmp_path: Path, caplog: pytest.LogCaptureFixture) -> None:
+def test_directory_symlinks_are_not_followed(tmp_path: Path) -> None:
     inbox, other = tmp_path / "in", tmp_path / "other"
     write(inbox, "a.ndjson", "below/b.ndjson")
     write(other, "c.ndjson")
@@ -66,7 +66,8 @@ def test_directory_symlinks_are_not_followed(tmp_path: Path, caplog: pytest.LogC
         "below/b.ndjson",
         "linked.ndjson",
     ]
-    assert "links to folders are not followed: elsewhere" in caplog.text and "followed: loop" in caplog.text
+    assert [entry.name for entry in list_linked_files(str(inbox), lambda folder: False)] == ["elsewhere/c.ndjson"]
+    assert list_linked_files(str(inbox), lambda folder: folder == "elsewhere") == []
     assert [entry.name for entry in list_files(str(inbox), recursive=False)] == ["a.ndjson", "linked.ndjson"]
     (tmp_path / "link").symlink_to(inbox)
     assert len(list_files(str(tmp_path / "link"), recursive=True)) == 3

@@ -6,10 +6,10 @@ import os
 
 import pytest
 
-from lakelog import InvalidRequest
+from lakelog import InvalidRequest, NotReady
 from lakelog.model.names import TableRef
 from lakelog.storage import mounts
-from lakelog.storage.lock import table_lock
+from lakelog.storage.lock import is_locked, table_lock
 
 MOUNTS = r"""22 1 8:1 / / rw,relatime shared:1 - ext4 /dev/sda1 rw
 40 22 0:40 / /mnt/my\040bucket rw,nosuid - fuse.s3fs s3fs rw,user_id=0
@@ -38,11 +38,15 @@ def test_mounts_with_locks_on_one_host(mount_table, path, description):
     assert mounts.describe_host_only_locks(path) == description
 
 
-def test_lock_on_such_a_mount_warns(mount_table, tmp_path):
+def test_such_a_mount_needs_a_declaration_and_is_still_locked(mount_table, tmp_path, monkeypatch):
     mount_table.write_text(f"{MOUNTS}43 22 0:43 / {tmp_path.resolve()} rw - fuse.gcsfuse bucket rw\n")
     table = TableRef(path=f"{tmp_path}/orders/bronze")
-    with pytest.warns(UserWarning, match="Writers on two hosts can lose commits"), table_lock(None, table):
-        pass
+    for _ in range(2):
+        with pytest.raises(NotReady, match="two hosts can lose commits.*SINGLE_WRITER=true"), table_lock(None, table):
+            pytest.fail("wrote although another host may write")
+    monkeypatch.setenv("LAKELOG_SINGLE_WRITER", "true")
+    with table_lock(None, table, creating=True):
+        assert is_locked(table)
 
 
 def test_lock_file_is_writable_for_the_writers_of_its_directory(tmp_path):

@@ -19,7 +19,6 @@ from lakelog.log.ledger import Unpacked
 from lakelog.model.arguments import is_text
 from lakelog.model.hints import locate_source_option
 from lakelog.model.names import get_scheme, to_local_path
-from lakelog.model.warning import log_warning
 from lakelog.storage import input_access, spark_files
 from lakelog.storage.filesystem import open_filesystem
 from lakelog.storage.object_store import S3_SCHEMES
@@ -114,9 +113,30 @@ def list_nested_files(directory: str, skips: Callable[[str], bool]) -> list[File
     return []
 
 
-def _list_nested_locally(directory: str, path: str, skips: Callable[[str], bool]) -> list[File]:
+def list_linked_files(directory: str, skips: Callable[[str], bool]) -> list[File]:
+    """List the files behind links to folders outside a local directory, in the way of `list_nested_files`."""
+    path = to_local_path(directory)
+    if path is None:
+        return []
+    inside = os.path.join(os.path.realpath(path), "")
     files = []
-    for folder, folders, names in os.walk(path):
+    for folder, folders, _ in os.walk(path):
+        prefix = "" if folder == path else os.path.relpath(folder, path) + os.sep
+        folders[:] = [name for name in folders if not skips(prefix + name)]
+        for name in folders:
+            link = os.path.join(folder, name)
+            if not os.path.islink(link):
+                continue
+            target = os.path.join(os.path.realpath(link), "")
+            # A link to a part of the directory, or to a folder above it, leads to the same files.
+            if not (target.startswith(inside) or inside.startswith(target)):
+                files += _list_nested_locally(directory, path, skips, top=link)
+    return sorted(files)
+
+
+def _list_nested_locally(directory: str, path: str, skips: Callable[[str], bool], top: str = "") -> list[File]:
+    files = []
+    for folder, folders, names in os.walk(top or path):
         prefix = "" if folder == path else os.path.relpath(folder, path) + os.sep
         is_table = DELTA_LOG in folders
         folders[:] = [name for name in folders if not (is_table or skips(prefix + name))]
@@ -208,9 +228,6 @@ def _list_local_files(directory: str, path: str, recursive: bool) -> list[File]:
     for folder, folders, names in os.walk(path, onerror=_raise, followlinks=False):
         if DELTA_LOG in folders:
             raise _build_delta_table_error(directory)
-        linked = [name for name in folders if recursive and os.path.islink(os.path.join(folder, name))]
-        if linked:
-            log_warning("%s: links to folders are not followed: %s", folder, ", ".join(sorted(linked)))
         # Resolve the relative path once per folder. A source can have tens of thousands of files.
         relative = os.path.relpath(folder, path)
         prefix = "" if relative == os.curdir else relative + os.sep

@@ -1,10 +1,11 @@
-"""Notice new data in the subfolders of a source that is not recursive, and tell it from archived files."""
+"""Notice new data in the subfolders that a source does not read, and tell it from archived files."""
 
 from __future__ import annotations
 
 import posixpath
 import re
 from collections.abc import Callable, Collection, Mapping, Sequence
+from pathlib import Path, PurePosixPath
 
 from lakelog.ingest.files.tasks import get_codec
 from lakelog.ingest.inputs.opening import FORMATS
@@ -12,10 +13,11 @@ from lakelog.log.ledger import LedgerEntry
 from lakelog.model.hazards import Hazard
 from lakelog.model.hints import locate_source_option, spell_source_option
 from lakelog.model.input_settings import UNREAD_FOLDER
+from lakelog.model.names import to_local_path
 from lakelog.model.text import format_count
 from lakelog.sources.files import advice
 from lakelog.sources.files.contents import Contents
-from lakelog.sources.files.listing import File, list_nested_files
+from lakelog.sources.files.listing import File, list_linked_files, list_nested_files
 from lakelog.sources.files.name_order import NameOrder, get_series, get_stem, strip_codec
 from lakelog.sources.files.settings import DirectorySettings
 
@@ -24,12 +26,14 @@ ARCHIVE = re.compile(r"archiv|backup|done|error|failed|history|loaded|\bold\b|pr
 
 
 def list_candidates(source: DirectorySettings) -> list[File]:
-    """List the files in subfolders that the source would take if it were recursive. A recursive source has none."""
-    if source.recursive:
-        return []
-    files = list_nested_files(
-        source.directory, skips=lambda folder: source.is_unfinished(folder) or source.excludes(f"{folder}/")
-    )
+    """List the files that the source would take if it read all subfolders, including those behind links."""
+
+    def skips(folder: str) -> bool:
+        return source.is_unfinished(folder) or source.excludes(f"{folder}/")
+
+    files = list_linked_files(source.directory, skips)
+    if not source.recursive:
+        files += list_nested_files(source.directory, skips)
     return [
         file
         for file in files
@@ -128,14 +132,27 @@ class _KnownFiles:
 def describe_stray(source: DirectorySettings, file: File, *, others: int) -> Hazard:
     """Describe the hazard of leaving a file in a subfolder unread."""
     more = f" So {'is' if others == 1 else 'are'} {format_count(others, 'other file')}." if others else ""
-    exclude = [*source.exclude, *advice.list_exclude(f"{file.name.partition('/')[0]}/*")]
+    folder = file.name.partition("/")[0]
+    place = "is in a subfolder, which the source does not load"
+    loading = f"To load the files in subfolders, set {locate_source_option('recursive', True)}."
+    if link := _find_link(source, file):
+        folder = link
+        place = f"is behind the link {link}, which the source does not follow"
+        loading = f"To load its files, add {source.directory.rstrip('/')}/{link} as a source, and exclude it here."
+    exclude = [*source.exclude, *advice.list_exclude(f"{folder}/*")]
     return Hazard(
-        f"{file.path} is new and named like the data, but is in a subfolder, which the source does not load.{more}",
+        f"{file.path} is new and named like the data, but {place}.{more}",
         kind=UNREAD_FOLDER,
-        fix=f"To load the files in subfolders, set {locate_source_option('recursive', True)}. To leave this folder"
-        f" out, set {spell_source_option('exclude', exclude)}.",
+        fix=f"{loading} To leave this folder out, set {spell_source_option('exclude', exclude)}.",
         exclude=exclude,
     )
+
+
+def _find_link(source: DirectorySettings, file: File) -> str | None:
+    """Return the relative name of the link to a folder behind which a file lies, if any."""
+    path = to_local_path(source.directory)
+    folders = map(str, PurePosixPath(file.name).parents[:-1]) if path else ()
+    return next((folder for folder in folders if Path(path or "", folder).is_symlink()), None)
 
 
 def _get_extension(name: str) -> str:

@@ -100,6 +100,20 @@ def test_a_new_file_in_a_subfolder(project):
     assert project.run() == {1: 1, 2: 2, 3: 3, 4: 4}
 
 
+def test_a_new_file_behind_a_link(project):
+    project.declare(source={"recursive": True})
+    project.write("d1/2026-01-01.csv", "id,qty", "1,1")
+    Path("in/latest").symlink_to("d1")
+    assert project.run() == {1: 1}
+    project.write("d2/2026-01-02.csv", "id,qty", "2,2")
+    Path("in/d2").rename("other")
+    Path("in/d1/north").symlink_to("../../other")
+    message = project.stop("unread_folder")
+    assert "behind the link d1/north" in message and 'exclude = ["d1/north/*"]' in message
+    project.configure(exclude=["d1/north/*"])
+    assert project.run() == {1: 1}
+
+
 def test_parts_without_a_marker_wait_and_then_stop(project):
     project.declare(source={"sync": True, "recursive": True})
     project.write("d1/part-00000.csv", "id,qty", "1,1")
