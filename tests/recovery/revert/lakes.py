@@ -5,9 +5,10 @@ from __future__ import annotations
 from pathlib import Path
 from urllib.parse import unquote, urlparse
 
+import pytest
 from deltalake import DeltaTable
 
-from lakelog import Lake
+from lakelog import InvalidRequest, Lake
 
 COLUMN = {"compaction.strategy": "column", "compaction.strategy.column": "rev"}
 
@@ -47,3 +48,11 @@ def vacuum(table):
     for file in Path(table.path).glob("*=*/**/*.parquet"):
         if str(file) not in live:
             file.unlink()
+
+
+def revert_accepting(topic, *loads, **options):
+    """Revert loads from which later rows were derived. That must stop until it is accepted."""
+    with pytest.raises(InvalidRequest, match="relied on the load.*For example: id=") as stop:
+        topic.revert(*loads, **options)
+    topic.resume(accept=stop.value.details["accept"])
+    return topic.revert(*loads, **options)

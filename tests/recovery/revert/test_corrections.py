@@ -10,7 +10,7 @@ from lakelog.log.loads import Appends
 from lakelog.recovery.revert import correction
 from lakelog.recovery.revert.places import LoadOrder
 from lakelog.sources.files.directory import DirectorySource
-from tests.recovery.revert.lakes import COLUMN, append, compact, create, vacuum, without_spark
+from tests.recovery.revert.lakes import COLUMN, append, compact, create, revert_accepting, vacuum, without_spark
 
 SKIPPED = correction.WARNINGS[correction.SUPERSEDED]
 
@@ -35,7 +35,7 @@ def test_corrected_files_of_a_source_keep_later_updates_deletes_and_their_own_or
     source.append(get_context(topic))
     append(topic, "deleted", [-2])
     topic.append([{"id": 3, "rev": 7}], partial=True)
-    topic.revert("01.csv", "02.csv")
+    revert_accepting(topic, "01.csv", "02.csv")
 
     write(tmp_path / "in" / "01.csv", "1,fixed,10", "2,fixed,10", "3,fixed,10", "4,fixed,10", "5,fixed,10")
     write(tmp_path / "in" / "02.csv", "4,fixed,20", "1,fixed,20")

@@ -6,8 +6,8 @@ import re
 
 import pytest
 
-from lakelog import LakelogWarning
-from tests.recovery.revert.lakes import append, compact, create, read, vacuum
+from lakelog import InvalidRequest, LakelogWarning
+from tests.recovery.revert.lakes import append, compact, create, read, revert_accepting, vacuum
 
 pytestmark = pytest.mark.long
 
@@ -24,7 +24,7 @@ def test_an_insert_only_value_of_the_load_is_reported_and_the_advice_corrects_it
     load("good", [1, 2])
     topic.merge()
     with pytest.warns(LakelogWarning, match="does not correct v") as warned:
-        assert topic.revert(bad).derived_keys == [{"id": 2}]
+        assert revert_accepting(topic, bad).derived_keys == [{"id": 2}]
     assert read(topic) == {1: "first", 2: "bad"}
 
     unset, restore = re.findall(r"lake\.topic.*?}\)", " ".join(str(warning.message) for warning in warned))
@@ -34,6 +34,22 @@ def test_an_insert_only_value_of_the_load_is_reported_and_the_advice_corrects_it
     eval(restore, {"lake": lake})
     assert lake.topic("t").config.text("insert.only.columns") == "v"
     assert dict(topic.latest(fresh=True).select("id", "v").collect()) == {1: "first", 2: "good"}
+
+
+def test_a_revert_stops_until_the_rows_that_took_its_values_are_loaded_in_full(lake):
+    topic = create(lake, {"publish.table": True})
+    append(topic, "good", [1, 2])
+    bad = append(topic, "bad", [1, 2])
+    topic.append([{"id": 1, "rev": 2}], partial=True)
+    topic.merge()
+    with pytest.raises(InvalidRequest, match=r"for 1 key.*For example: id=1\..*derived_rows:"):
+        topic.revert(bad)
+    assert read(topic) == {1: "bad", 2: "bad"}
+    append(topic, "good", [1], rev=2)
+    topic.merge()
+    topic.revert(bad)
+    published = lake.spark.read.format("delta").load(f"{lake.root}/t/published")
+    assert sorted(published.collect()) == [(1, "good", 2), (2, "good", 1)]
 
 
 def test_partial_updates_are_reported_after_the_load_was_compacted(lake):

@@ -6,13 +6,13 @@ import json
 
 import pytest
 
-from lakelog import InvalidRequest, LogIncomplete
+from lakelog import InvalidRequest, LogIncomplete, Topic
 from lakelog.api.binding.access import get_context
 from lakelog.log import bronze
 from lakelog.recovery.revert import steps
 from lakelog.sources.files.directory import DirectorySource
 from tests.interleaving import run_before_first_call
-from tests.recovery.revert.lakes import COLUMN, append, compact, create, read, vacuum, without_spark
+from tests.recovery.revert.lakes import COLUMN, append, compact, create, read, revert_accepting, vacuum, without_spark
 
 ANY_DELETES = {"sync.max.delete.ratio": 1}
 FIRST = {1: "10", 2: "20", 4: "40"}
@@ -197,14 +197,14 @@ def test_one_part_keeps_its_whole_dump_out_after_a_restore(lake, tmp_path):
     assert read(topic) == FIRST
 
 
-def revert_before_an_unmarked_dump(topic, folder, monkeypatch):
+def revert_before_an_unmarked_dump(topic, folder, monkeypatch, revert=Topic.revert):
     """Sync three dumps without the mark of a whole dump, which 0.5.0 did not write, and revert the second."""
     with monkeypatch.context() as patch:
         patch.setattr(bronze, "_add_field", lambda row, *_: row)
         for day, rows in enumerate((FIRST, BAD, THIRD), 1):
             topic.sync(write(folder / f"day{day}.csv", rows))
     topic.merge()
-    return topic.revert("day2.csv")
+    return revert(topic, "day2.csv")
 
 
 @pytest.mark.long
@@ -217,7 +217,7 @@ def test_an_unmarked_dump_is_whole_in_a_topic_without_versions(lake, tmp_path, m
 @pytest.mark.long
 def test_keys_of_an_unmarked_dump_with_versions_are_reported_and_synced_again(lake, tmp_path, monkeypatch):
     topic = create(lake, COLUMN)
-    result = revert_before_an_unmarked_dump(topic, tmp_path, monkeypatch)
+    result = revert_before_an_unmarked_dump(topic, tmp_path, monkeypatch, revert_accepting)
     assert (result.kept, sorted(key["id"] for key in result.derived_keys)) == (0, [1, 2, 4, 5])
     sync(topic, THIRD)
     topic.merge()

@@ -12,23 +12,28 @@ from lakelog.api.operations.consumers import read_active_offsets
 from lakelog.api.operations.inspection import read_snapshot_entries
 from lakelog.api.operations.topics import reloading
 from lakelog.errors import InvalidRequest
+from lakelog.ingest.staging.examples import find_affected
 from lakelog.latest.fresh import TopicState, read_topic_state
 from lakelog.log.loads import Appends
 from lakelog.log.state import require_writable
 from lakelog.metadata import snapshot_registry
 from lakelog.metadata.progress import open_silver
-from lakelog.model.hazards import apply_policy
+from lakelog.model.acceptance import Binding
+from lakelog.model.hazards import Hazard, apply_policy
 from lakelog.model.hints import spell_option
+from lakelog.model.input_settings import DERIVED_ROWS
 from lakelog.model.loads import Reverted
 from lakelog.model.retry import Attempts
 from lakelog.model.snapshot_id import is_on_epoch_history
 from lakelog.model.text import format_count
+from lakelog.model.topic_log import TopicLog
 from lakelog.model.warning import warn
 from lakelog.recovery.revert import entries, filled_columns, steps
 from lakelog.recovery.revert.changes import KINDS, Changes, compute_changes
 from lakelog.recovery.revert.overwrites import find_later_overwrites
 from lakelog.recovery.revert.periods import count_changed_periods
 from lakelog.recovery.revert.target import Target, choose, list_revertible
+from lakelog.storage import tables
 
 LOGGER = logging.getLogger("lakelog")
 
@@ -59,6 +64,9 @@ def revert_loads(context: TopicContext, names: Sequence[str], *, dry_run: bool, 
             periods = count_changed_periods(log, state, changes) if changes else None
             return replace(_add_counts(context, result, changes), samples=samples, periods=periods, dry_run=True)
 
+        if changes and changes.counts["derived"]:
+            # The result lists those keys, so no notice is needed.
+            apply_policy(log, {_describe_derived(log, changes): 0})
         if reload and changes:
             reloading.hold(context, result.reloads)
         intent = steps.begin(log, target, state.end, now=context.clock(), reload=reload)
@@ -78,6 +86,20 @@ def revert_loads(context: TopicContext, names: Sequence[str], *, dry_run: bool, 
             LOGGER.warning(message, log.name, format_count(result.derived, "key"))
             filled_columns.warn_of_fixed_columns(log)
         return replace(result, source=steps.format_source(intent))
+
+
+def _describe_derived(log: TopicLog, changes: Changes) -> Hazard:
+    """Describe the rows that a revert cannot correct, because the log has only what was derived from the load."""
+    with tables.translate_errors(log.name):
+        affected = find_affected(changes.keys.filter("derived").select("key"))
+    return Hazard(
+        f"{log.name}: later updates or syncs relied on the load for {format_count(affected.count, 'key')}, whose rows"
+        " may keep its values after a revert.",
+        kind=DERIVED_ROWS,
+        fix="A dry run lists them in derived_keys. Load those rows in full, before the revert or after it.",
+        examples=affected.examples,
+        binding=Binding(" ".join(sorted(f"{load} {files}" for load, files in changes.target.choice.items()))),
+    )
 
 
 def _list_reloads(topic: str, target: Target) -> list[str]:
