@@ -8,7 +8,7 @@ from __future__ import annotations
 
 import contextlib
 import re
-from collections.abc import Collection, Iterator
+from collections.abc import Callable, Collection, Iterator
 from dataclasses import replace
 
 from lakelog.errors import Conflict, NotFound, Refused
@@ -58,11 +58,13 @@ def publish(
     predecessor: Predecessor | None = None,
     compare: bool = False,
     loses_periods: bool = False,
+    on_foreign: Callable[[], None] = lambda: None,
 ) -> Published:
     """Publish a version of the latest table, by default the newest, to the table of ``log.target``.
 
     With ``compare``, all rows are compared even if the histories show nothing to publish. Only with ``loses_periods``
-    does a history table give up periods that the log has lost. ``overwrite`` does not cover them.
+    does a history table give up periods that the log has lost. ``overwrite`` does not cover them. ``on_foreign`` is
+    called before the write if the latest table never had the published version, as after a return to a backup.
 
     Cost: with nothing to publish, the newest commits of both tables. After merges, their rows and one MERGE. After a
     restore or revert, also scans of the latest table. After any other change, a join of both tables.
@@ -94,6 +96,8 @@ def publish(
             attempt = Attempt(log, table, state, pending, erased.read_erasures(log.spark, log.root, log.uuid))
             # Overwriting covers the changes before the first commit, and no later ones.
             _require_allowed(attempt, overwrite and result is None, predecessor)
+            if pending.is_foreign:
+                on_foreign()
             if not overwrite:
                 survivors.require_none(attempt)
             if not loses_periods:

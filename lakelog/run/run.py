@@ -20,6 +20,7 @@ from typing import Any
 
 from lakelog.api.binding.context import TopicContext
 from lakelog.api.binding.lake_context import LakeContext, system_clock
+from lakelog.api.operations.recovery import integrity
 from lakelog.compaction.findings import load_findings
 from lakelog.errors import Damaged, LakelogError, NotReady
 from lakelog.latest.views import find_reader_view
@@ -32,6 +33,7 @@ from lakelog.model.results.runs import Schedule, TableState
 from lakelog.model.retry import follow_retries
 from lakelog.model.targets import CURRENT, HISTORY, Target
 from lakelog.model.text import hints_for_topic
+from lakelog.model.topic_properties import PAUSED
 from lakelog.model.warning import log_warning, record_warnings, warn
 from lakelog.publishing import state as publishing
 from lakelog.recovery.repair.topic_definition import report_reverted, select_reported
@@ -301,7 +303,8 @@ def _run_steps(engines: Engines, request: RunRequest, state: _RunState, signals:
     state.before = work.previous["after"] if work.is_idle else _read_state(work)
     if any(end < state.before["merged"][index] for index, end in state.before.get("ends", {}).items()):
         work.inspect(_require_current_log)
-    _warn_of_older_latest_table(work, state.before)
+    if _has_older_latest_table(work, state.before):
+        _rebuild_latest_table(work)
     if state.before and (findings := (work.previous.get("schedule") or {}).get("cleaning")):
         work.inspect(lambda topic: load_findings(topic.log, findings, state.before["bronze"]))
     first_error: Exception | None = None
@@ -376,20 +379,23 @@ def _require_current_log(topic: TopicContext) -> None:
         require_within_log(topic.name, merged, end.ends())
 
 
-def _warn_of_older_latest_table(work: RunContext, before: TableState) -> None:
-    """Warn if only the latest table has gone back since the last run. Merges cannot repeat an erasure or a revert."""
+def _has_older_latest_table(work: RunContext, before: TableState) -> bool:
+    """Return whether only the latest table has gone back since the last run, as when it was put back from a backup."""
     last = work.previous.get("after")
     if not last or not before or before["silver"] >= last["silver"] or before["bronze"] < last["bronze"]:
-        return
+        return False
     is_same_topic = (work.previous.get("schedule") or {}).get("properties", {}).get(IDENTITY) == work.reader.uuid
     # A table that was created again from the log starts at version 0 too.
-    if is_same_topic and work.inspect(lambda topic: read_progress(topic.log).generation) <= MAX_REBUILD_COUNT:
-        warn(
-            f"the latest table has gone back from version {last['silver']} to {before['silver']}, so it may have"
-            f" erased, reverted or deleted rows again. Unless it has been repaired since,"
-            f" run {repair_hint(work.reader.name)}.",
-            subject=work.reader.name,
-        )
+    return is_same_topic and work.inspect(lambda topic: read_progress(topic.log).generation) <= MAX_REBUILD_COUNT
+
+
+def _rebuild_latest_table(work: RunContext) -> None:
+    """Rebuild an older copy of the latest table if it needs that. Merges cannot repeat an erasure or a revert."""
+    name = work.reader.name
+    if PAUSED in work.reader.properties:
+        warn(f"the latest table has gone back to an older copy. Run {repair_hint(name)}.", subject=name)
+    elif integrity.rebuild_older_copy(work.start_spark()):
+        warn("the latest table had gone back to an older copy, and was rebuilt from the log.", subject=name)
 
 
 def _has_pending_changes(work: RunContext, state: _RunState) -> bool:

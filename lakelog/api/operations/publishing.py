@@ -2,12 +2,14 @@
 
 from __future__ import annotations
 
+import functools
 import logging
 from collections.abc import Collection, Mapping
 from dataclasses import replace
 
 from lakelog.api.binding.context import TopicContext
 from lakelog.api.operations.quality import audit_topic
+from lakelog.api.operations.recovery import integrity
 from lakelog.api.operations.topics import reloading
 from lakelog.errors import InvalidConfig, LakelogError, extend_message
 from lakelog.latest.views import find_reader_view
@@ -50,9 +52,12 @@ def publish_topic(
             raise reloading.build_error(context)
         reloading.finish(context)
     results: list[Published] = []
+    require_verified = functools.cache(lambda: integrity.require_latest_from_log(context))
     for aimed, table in published:
         try:
-            result = publish.publish(aimed, table, version=version, overwrite=overwrite, predecessor=predecessor)
+            result = publish.publish(
+                aimed, table, version=version, overwrite=overwrite, predecessor=predecessor, on_foreign=require_verified
+            )
         except LakelogError as error:
             if results:
                 extend_message(error, after=f"This concerns only {table}; {results[0].table} is up to date.")

@@ -96,7 +96,7 @@ def repair(
     records, problems = inspection.classify_problems(log)
     changed += [problem.message for problem in problems]
     if not changed and unfinished is None:
-        return _combine_results(begun, _repair_silver(log, snapshots, now=now))
+        return _combine_results(begun, repair_silver(log, snapshots, now=now))
     _reject_external_records(log, problems)
     all_problems = [*changed, *([unfinished] if unfinished else [])]
     attempts = Attempts(log.name, "could not start the repair", effect="Nothing was changed.")
@@ -309,14 +309,21 @@ def _detect_manual_changes(log: TopicLog, *, with_silver: bool) -> list[str]:
 
 
 @survives_lost_executors
-def _repair_silver(log: TopicLog, snapshots: Snapshots, *, now: int) -> Repaired:
-    """Rebuild silver if it does not match the log, which is known to be intact."""
+def repair_silver(log: TopicLog, snapshots: Snapshots, *, now: int, is_older_copy: bool = False) -> Repaired:
+    """Rebuild silver if it does not match the log, which is known to be intact.
+
+    An older copy is also rebuilt if the log may have lost deletes that the copy has not merged.
+    """
     attempts = Attempts(log.name, "could not rebuild the latest table", "Try again.")
     while attempts.start_next():
         known = rebuild.read_rebuild_baseline(log)
         end = read_log_end(log, pin=True)
         state.require_writable(log, end)
         problems, unverified = _check_silver(log, end, snapshots)
+        if is_older_copy and not problems:
+            merged_ends = read_progress(log, from_rows=True).next
+            if any(merged_ends[index] < first for index, first in end.deletes_from().items()):
+                problems = ["the latest table may lack deletes that the log no longer has"]
         if not problems:
             return Repaired(log.name, [], [UNVERIFIED] if unverified else [], end.epoch, end.ends(), 0, None)
         base, loses_versions = _choose_base_snapshot(log, end, snapshots, MissingRanges())

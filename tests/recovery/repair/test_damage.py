@@ -198,7 +198,8 @@ def test_older_log_is_kept_on_request(shop):
 def test_copy_from_before_a_revert_does_not_undo_it(shop, table):
     shop.put_back("after the revert", "orders/bronze", "orders/silver", "orders/published")
     shop.put_back("before the revert", table)
-    shop.follow(shop.run("run orders", code=70))
+    if table == "orders/bronze":
+        shop.follow(shop.run("run orders", code=70))
     shop.check_next_run(YESTERDAY)
 
 
@@ -313,10 +314,16 @@ def test_copy_gets_its_erasure_back_from_the_original(shop, spark):
 def test_copy_from_before_an_erasure_does_not_undo_it(shop, table):
     shop.put_back("before the erasure", table)
     report = shop.run("run orders")
-    assert shop.read() == TODAY
-    if table == "orders/silver":
-        assert find_commands(report, " repair ") == find_commands(shop.run("verify orders", code=70), " repair ")
-        assert shop.follow(report) == HEALS
+    assert ("was rebuilt" in report) == (table == "orders/silver")
+    shop.check_next_run(TODAY)
+
+
+def test_older_latest_table_is_not_published_by_hand(shop, spark):
+    shop.put_back("before the erasure", "orders/silver")
+    shop.run("merge orders")
+    report = shop.run("publish orders", code=70)
+    assert ("does not match the log" in report, shop.read()) == (True, TODAY)
+    assert shop.follow(report) == HEALS
     shop.check_next_run(TODAY)
 
 

@@ -1,4 +1,4 @@
-"""Verify a topic."""
+"""Verify a topic, and a latest table that may be an older copy."""
 
 from __future__ import annotations
 
@@ -13,11 +13,12 @@ from lakelog.errors import Damaged
 from lakelog.latest import silver, verify
 from lakelog.latest.verify import Snapshots
 from lakelog.metadata.tail import read_log_end
+from lakelog.model.hints import repair_hint
 from lakelog.model.positions import SnapshotPosition
 from lakelog.model.results import Verified
 from lakelog.model.text import hints_for_topic
 from lakelog.publishing.verify import verify_all_published
-from lakelog.recovery.repair import damage
+from lakelog.recovery.repair import damage, repair
 from lakelog.snapshots import time_travel
 from lakelog.storage.lost_executors import survives_lost_executors
 from lakelog.storage.tables import translate_errors
@@ -45,6 +46,28 @@ def verify_topic(context: TopicContext, *, sample: float) -> Verified:
                 problems.append(str(error))
         lost = time_travel.describe_lost_snapshots(log)
         return replace(result, problems=problems, warnings=[*result.warnings, *lost, *warnings])
+
+
+def require_latest_from_log(context: TopicContext) -> None:
+    """Raise `Damaged` unless the log gives the rows of the latest table. Cost: that of `verify_topic`."""
+    with hints_for_topic(context.name), translate_errors(context.name):
+        problems = verify.verify(context.log, load_snapshots(context), 1.0).problems
+    if problems:
+        raise Damaged(
+            f"{context.name}: the latest table is not the one that was last published, and does not match the log. An"
+            " older copy lacks the erasures, reverts and deletes since it was made.",
+            effect="Nothing was published.",
+            fix=f"Run {repair_hint(context.name)}.",
+            problems=problems,
+        )
+
+
+def rebuild_older_copy(context: TopicContext) -> bool:
+    """Rebuild a latest table that has gone back in time, unless merges can catch up. Return whether it was rebuilt."""
+    context.prepare_write()
+    with hints_for_topic(context.name), translate_errors(context.name):
+        repaired = repair.repair_silver(context.log, load_snapshots(context), now=context.clock(), is_older_copy=True)
+    return bool(repaired.problems)
 
 
 def load_snapshots(context: TopicContext) -> Snapshots:
