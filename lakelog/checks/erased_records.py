@@ -11,7 +11,8 @@ If the erasure has no version, all of the key's records there stay out, with the
 key that is live again: its source may still have the erased values, even with a higher version than the live row.
 
 A streaming query has no known position, so a Kafka message is old if its timestamp precedes the erasure, again with
-that warning. The same holds for a Kafka source under a new name, if the erasure has no version.
+that warning. The same holds for a Kafka source under a new name, if the erasure has no version. Nothing shows whether a
+stream's other rows were waiting. If one would bring the key back, that is a hazard, and once accepted it stays out.
 
 Any other record, and any direct append, brings the key back with a warning. A source's later delete of the key is
 stored without the deleted row, which such a delete often carries.
@@ -39,8 +40,11 @@ from lakelog.log.ledger import SourceToken
 from lakelog.metadata.tail import LogEnd
 from lakelog.model import derived
 from lakelog.model.config import LONG_MAX
+from lakelog.model.hazards import Hazard
+from lakelog.model.input_settings import ERASED_KEY
 from lakelog.model.results.erasure import BROUGHT_BACK, DELETED_AGAIN, OLD_RECORDS
 from lakelog.model.spark_functions import F
+from lakelog.model.text import format_count
 from lakelog.model.topic_log import TopicLog
 from lakelog.storage import commit_cache, frames, tables
 
@@ -126,7 +130,10 @@ class ErasureRule:
             same = F.expr(f"e_key = {self._digest_sql} AND e_src = coalesce(src, '')")
             rows = frames.checkpoint_lazily(request.rows).join(F.broadcast(limits), same, "left")
             is_old = self._select_is_old()
-            is_stored = ~is_old & F.expr("NOT e_is_live AND problem IS NULL")
+            is_undated = F.lit(source is not None and source.is_stream and not request.offsets)
+            may_have_waited = is_undated & ~is_old & F.expr("NOT e_is_live") & ~_select_is_delete()
+            may_have_waited = may_have_waited.eqNullSafe(True) & ~is_file_problem().eqNullSafe(True)
+            is_stored = ~is_old & ~may_have_waited & F.expr("NOT e_is_live AND problem IS NULL")
             # Only a direct append keeps the values of a flagged record. See `_empty_deletes`.
             is_published = derived.read_flagged()["keeps"].isNotNull() & F.lit(source is None)
             counts = frames.sum_columns(
@@ -135,6 +142,7 @@ class ErasureRule:
                 uncertain=(is_old & F.col("e_uncertain")).cast("int"),
                 back=(is_stored & (~_select_is_delete() | is_published)).cast("int"),
                 deletes=(is_stored & _select_is_delete()).cast("int"),
+                doubtful=may_have_waited.cast("int"),
                 waited=_select_has_waited().cast("int"),
             )
             if counts["waited"] and self.log.rule.versioned:
@@ -150,7 +158,9 @@ class ErasureRule:
         )
         if source is None:
             return request
-        kept = renumber_rows(self._empty_deletes(rows.filter(~is_old)).select(*request.rows.columns))
+        if counts["doubtful"]:
+            request = replace(request, hazards=(*request.hazards, _describe_doubtful(counts["doubtful"])))
+        kept = renumber_rows(self._empty_deletes(rows.filter(~is_old & ~may_have_waited)).select(*request.rows.columns))
         return replace(request, rows=kept, repeatable=False)
 
     @property
@@ -290,6 +300,16 @@ class ErasureRule:
         emptied = F.struct(*[cell.alias(name) for name, cell in fields.items()]) if log.rule.columns else F.lit(None)
         is_emptied = F.expr("NOT e_is_live AND tombstone AND value IS NOT NULL")
         return rows.withColumn("value", F.when(is_emptied, emptied).otherwise(value))
+
+
+def _describe_doubtful(count: int) -> Hazard:
+    """Describe a stream's records of erased keys. Examples would store those keys again, in reports and alerts."""
+    return Hazard(
+        f"The stream has {format_count(count, 'record')} of erased keys, and nothing shows whether they were sent"
+        " before or after the erasure. If the batch loads, they stay out.",
+        kind=ERASED_KEY,
+        fix="If such a key is in use again, append its current row directly. The stream then updates it as usual.",
+    )
 
 
 def _select_has_waited() -> Column:
