@@ -18,7 +18,7 @@ from lakelog.ingest.columns import fold_name
 from lakelog.ingest.inputs.tabular import flatten_type
 from lakelog.model import config, soft_deletes, topic_defaults
 from lakelog.model.column_settings import CARRYING_SETTINGS
-from lakelog.model.hints import configure_hint, name_option, replace_hint, spell_option
+from lakelog.model.hints import configure_hint, name_invocation, name_option, replace_hint, spell_option
 from lakelog.model.names import TableRef
 from lakelog.model.records import UNUSED_FIELD, format_ddl
 from lakelog.model.soft_deletes import Flag
@@ -186,11 +186,16 @@ class Draft:
             self.notes.append(f"The table lacks the source's {', '.join(others)}, which the topic leaves out.")
         (source,) = derived["sources"]
         has_flag = existing.flag is not None and fold_name(existing.flag.name) in map(fold_name, source_types)
-        if existing.flag and has_flag and not (source.get("sync") or source.get("delete_when")):
+        is_settled = source.get("sync") or source.get("delete_when") or self.request.choices.delete_when == NONE
+        if existing.flag and has_flag and not is_settled:
             condition = existing.flag.build_is_set_sql(existing.flag.name).strip("()")
-            self.notes.append(
-                f"The source has a column {existing.flag.name}, but only a delete flags a row. If that column marks the"
-                f" source's deletes, add {spell_option('delete_when', condition)}."
+            raise InvalidRequest(
+                f"The source has a column {existing.flag.name}, but only a delete flags a row, so the rows that the"
+                " source has flagged would stay live.",
+                effect=NOTHING_WRITTEN,
+                fix=f"If that column marks the source's deletes, add {spell_option('delete_when', condition)} to"
+                f" {name_invocation()}. Otherwise add {spell_option('delete_when', NONE)}.",
+                proposed={"delete_when": condition},
             )
         section = {
             "key": existing.format_type(existing.keys),

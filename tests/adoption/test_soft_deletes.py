@@ -146,6 +146,8 @@ def test_marked_deletes_are_adopted_at_once(spark, cli, tmp_path, monkeypatch):
     command = "--yes adopt orders ./orders --from ./in --key-columns id --order-by rev --delete-when gone --soft-delete"
     rejected = cli(f"{command} name")
     assert rejected.code and "name is STRING, so it cannot flag deleted rows" in rejected.err
+    unread = cli(f"{command} gone".replace("--delete-when gone ", ""))
+    assert unread.code == 2 and "would stay live" in unread.err and "--delete-when none" in unread.err, unread
     adopted = cli(f"{command} gone")
     assert adopted.code == 0, adopted.err
     assert read_rows(spark, table) == rows

@@ -81,8 +81,8 @@ class Shop:
             f" FROM VALUES {', '.join(map(str, rows))} AS t(id, qty, rev)"
         )
 
-    def adopt(self, order_by="rev"):
-        self.lake.adopt("orders", self.table, key_columns="id", order_by=order_by)
+    def adopt(self, order_by="rev", kept="created"):
+        self.lake.adopt("orders", self.table, key_columns="id", order_by=order_by, settings={"keep.columns": kept})
         return self.lake.topic("orders")
 
     def run(self, **settings):
@@ -141,6 +141,26 @@ def test_stored_versions_tell_the_position(shop):
     assert shop.read() == EXPECTED
     assert "The source lacks created" in report
     assert "NULL replaces" not in report and "deleted before the adoption" not in report
+
+
+@with_sources("folder")
+def test_a_column_that_only_the_old_job_filled_stops_the_takeover(shop):
+    shop.create_table()
+    shop.source.send(PENDING)
+    before = shop.read()
+    options = {"source": shop.source.path, "key_columns": "id", "order_by": "rev", "delete_when": "op = 'D'"}
+    with pytest.raises(LakelogError, match="lacks created, for which every row.*accept_differences") as stop:
+        shop.lake.adopt("orders", shop.table, **options)
+    assert (stop.value.name, shop.read()) == ("SOURCE_DIFFERS", before)
+    shop.lake.delete_topic("orders")
+
+    shop.adopt(kept="")
+    with pytest.raises(InvalidRequest, match="lacks created, for which every row") as stop:
+        shop.run()
+    assert shop.read() == before
+    eval(re.search(r"lake\.topic.*?}\)", str(stop.value))[0], {"lake": shop.lake})
+    shop.run()
+    assert shop.read() == EXPECTED
 
 
 @with_sources("folder", "catalog")

@@ -15,6 +15,7 @@ from lakelog.api.operations.appending.append import append_prepared, read_curren
 from lakelog.api.operations.appending.checklist import COPIED_ROW_CHECKS
 from lakelog.api.operations.topics.configuration import configure_topic
 from lakelog.checks import adopted_keys
+from lakelog.checks.column_defaults import read_defaults
 from lakelog.errors import Damaged, GateFailed, InvalidRequest, NotFound, Refused
 from lakelog.ingest.inputs.mapping import translate_mapping_errors
 from lakelog.ingest.inputs.opening import FileOptions
@@ -26,7 +27,14 @@ from lakelog.metadata.tail import read_log_end
 from lakelog.model.acceptance import Binding
 from lakelog.model.config import INSERT_ONLY_COLUMNS, KEPT_COLUMNS
 from lakelog.model.hazards import Hazard, apply_policy
-from lakelog.model.hints import locate_source_option, name_invocation, name_option, spell_option, spell_source_option
+from lakelog.model.hints import (
+    configure_hint,
+    locate_source_option,
+    name_invocation,
+    name_option,
+    spell_option,
+    spell_source_option,
+)
 from lakelog.model.input_settings import DIFFERS_FROM_TABLE
 from lakelog.model.names import format_json_key
 from lakelog.model.results.previews import ColumnDifferences
@@ -162,8 +170,44 @@ class _Steps:
                 fix=f"{_advise_filling(missing[0])} If no key is ever new, list it in {KEPT_COLUMNS}.",
                 columns=missing,
             )
-        if names:
-            configure_topic(self.topic, {KEPT_COLUMNS: ",".join([*self.topic.config.names(KEPT_COLUMNS), *names])})
+        if not names:
+            return
+        kept = ",".join([*self.topic.config.names(KEPT_COLUMNS), *names])
+        if not self.is_accepted and (filled := self._select_filled(names)):
+            self._stop_at_unfilled(filled, kept)
+        configure_topic(self.topic, {KEPT_COLUMNS: kept})
+
+    def _select_filled(self, names: Sequence[str]) -> list[str]:
+        """Select the columns without a default in which every row has a value, so that the old job must set them."""
+        defaults = read_defaults(self.context.log, names)
+        live = self._read_rows().filter("NOT tombstone")
+        (flags,) = live.agg(*[F.every(F.col("value")[name].isNotNull()) for name in names]).collect()
+        return [name for name, is_filled in zip(names, flags, strict=True) if is_filled and name not in defaults]
+
+    def _stop_at_unfilled(self, names: Sequence[str], kept: str) -> None:
+        problem = (
+            f"{self.source} lacks {', '.join(names)}, for which every row of the adopted table has a value. New rows"
+            " would have NULL there."
+        )
+        if self.as_options:
+            raise GateFailed(
+                f"{self.topic.name}: {problem}",
+                effect=NOTHING_LOADED,
+                fix=f"{_advise_filling(names[0])} If NULL is right, add {spell_option('accept_differences')} to"
+                f" {name_invocation()}.",
+                name="SOURCE_DIFFERS",
+                columns=list(names),
+            )
+        declaration = configure_hint(self.topic.name, KEPT_COLUMNS, kept)
+        hazard = Hazard(
+            problem,
+            kind=DIFFERS_FROM_TABLE,
+            fix=f"{_advise_filling(names[0])} If NULL is right, run {declaration}.",
+            binding=Binding(f"{self.context.uuid} {self.source.identity} {kept}"),
+            always_stops=True,
+            columns=names,
+        )
+        apply_policy(self.context.log, {hazard: 0})
 
     def ignore_volatile_columns(self, sources: Sequence[Source]) -> None:
         """Put the columns that would differ from every adopted row on the topic's list, unless that is done."""
