@@ -51,6 +51,7 @@ class Difference:
         live: The number of live rows before the dump.
         tied: The number of deletes that have the version of the row they delete.
         upserts: The inserted and updated rows, with their ``key`` and ``value``.
+        deletes: The ``key`` of each live row that is deleted.
         is_only_late: There are late rows, and nothing else to append.
     """
 
@@ -59,6 +60,7 @@ class Difference:
     live: int
     tied: int
     upserts: DataFrame
+    deletes: DataFrame
     is_only_late: bool = False
 
 
@@ -129,6 +131,7 @@ def compare_dump(
         live,
         sum(group["tied"] for group in groups),
         upserts=rows.filter("outcome IN ('inserted', 'updated') AND NOT tombstone"),
+        deletes=rows.filter("outcome = 'deleted'").select("key"),
         is_only_late={group["outcome"] for group in groups} - {"erased", IGNORED} == {"late"},
     )
 

@@ -2,12 +2,15 @@
 
 from __future__ import annotations
 
+import contextlib
 import functools
-from collections.abc import Mapping
+from collections.abc import Mapping, Sequence
 from dataclasses import replace
 from typing import TYPE_CHECKING
 
-from lakelog.errors import NotFound
+from lakelog.errors import InvalidRequest, NotFound
+from lakelog.ingest.staging.examples import find_affected
+from lakelog.log import bronze
 from lakelog.log.loads import Appends
 from lakelog.log.source_positions import TableVersion
 from lakelog.metadata.adoption import Takeover
@@ -16,6 +19,7 @@ from lakelog.model.input_settings import RESTORED_SOURCE
 from lakelog.model.loads import SHORT_ID_LENGTH
 from lakelog.model.names import parse_table_version
 from lakelog.model.spark_functions import F
+from lakelog.recovery.revert.target import Target, choose
 from lakelog.sources.table.commits import classify_commits
 from lakelog.sources.table.planning.plan import LoadedVersion
 from lakelog.sources.table.planning.restores import (
@@ -117,7 +121,21 @@ def prefer_revert(topic: TopicContext, source: TableSettings, restore: Restore) 
 def explain_restore(topic: TopicContext, source: TableSettings, restore: Restore) -> list[Hazard]:
     """Return a hazard if a RESTORE would leave loads in effect that it took back."""
     texts = _describe_remaining(topic, source, restore)
-    return [Hazard(text, kind=RESTORED_SOURCE, fix="Then run again.") for text in texts]
+    examples = _find_undone_keys(topic, source, restore) if texts and restore.target is not None else ()
+    return [Hazard(text, kind=RESTORED_SOURCE, fix="Then run again.", examples=examples) for text in texts]
+
+
+def _find_undone_keys(topic: TopicContext, source: TableSettings, restore: Restore) -> Sequence[str]:
+    """Describe some keys in the versions that a RESTORE took back, as far as the log still has their records."""
+    log = topic.log
+    appends = Appends(log)
+    loaded = list_loaded_versions(appends, source)
+    names = [item.name for item in loaded if restore.undoes(item.version) and not item.is_reverted]
+    with contextlib.suppress(InvalidRequest, NotFound), tables.translate_errors(log.name):
+        target = Target.of(appends, choose(log.name, appends, names))
+        if target.ranges:
+            return find_affected(bronze.read_records(log).filter(target.contains()).select("key")).examples
+    return ()
 
 
 def _describe_remaining(topic: TopicContext, source: TableSettings, restore: Restore) -> list[str]:

@@ -25,6 +25,7 @@ from lakelog.ingest.identity import expand_glob, normalize_path
 from lakelog.ingest.inputs.mapping import translate_mapping_errors
 from lakelog.ingest.inputs.opening import FileOptions, detect_format, list_paths
 from lakelog.ingest.request import Request
+from lakelog.ingest.staging.examples import find_affected
 from lakelog.latest.erasure import erased_keys
 from lakelog.latest.lookup import collect_keys
 from lakelog.log.append import AppendOptions
@@ -263,22 +264,27 @@ class _DumpComparer:
     def counts(self) -> dict[str, int]:
         return dict.fromkeys(OUTCOMES, 0) if self.difference is None else self.difference.counts
 
-    def _require_accepted(self, log: TopicLog, risk: str) -> None:
+    def _require_accepted(self, log: TopicLog, risk: str, difference: Difference) -> None:
         """Stop at a mass delete under any policy, unless the user has accepted or allowed it."""
         is_empty = self.counts["deleted"] == sum(self.counts.values())
         hazard = Hazard(risk, kind=EMPTY_DUMP if is_empty else MASS_DELETE)
-        if hazard.kind in log.config.names(ALLOWED_HAZARDS) or is_accepted(log, hazard):
+        if hazard.kind in log.config.names(ALLOWED_HAZARDS):
+            return
+        with tables.translate_errors(log.name):
+            hazard.examples = find_affected(difference.deletes).examples
+        if is_accepted(log, hazard):
             return
         ids = [hazard.build_id()]
         # A direct sync has ``confirm`` instead.
         once = f"To let the source load only this dump, run {accept_hint(log.name, ids)}." if self.is_of_source else ""
         raise Refused(
-            f"{log.name}: {risk}",
+            f"{log.name}: {hazard.describe()}",
             effect=NOTHING_WRITTEN,
             fix=join_sentences(self.advice, once),
             name="SYNC_UNCONFIRMED",
             counts=self.counts,
             accept=ids,
+            examples=list(hazard.examples),
         )
 
     def __call__(self, log: TopicLog, dump: Request, end: LogEnd, now: int) -> Request:
@@ -299,7 +305,7 @@ class _DumpComparer:
             warnings[DROPPED_ROWS.format(format_count(dump.dropped_rows, "row"))] = self.counts["deleted"]
         if not self.confirm and (risk := (self.describe_risk or _describe_risk)(log, self.difference)):
             if not self.dry_run:
-                self._require_accepted(log, risk)
+                self._require_accepted(log, risk, self.difference)
             else:
                 warnings[f"This sync needs confirmation: {risk} {self.advice}"] = 0
         if self.difference.tied and not self.dry_run and TIED_DELETES not in self.context.properties:
