@@ -22,6 +22,7 @@ from lakelog.model.hints import spell_option
 from lakelog.model.results.previews import TransformPreview
 from lakelog.model.toml_tables import flatten_table
 from lakelog.model.topic_defaults import choose_for_history
+from lakelog.model.topic_properties import GUESSED_KEY_COLUMNS
 from lakelog.project.after import require_known
 from lakelog.project.settings import Settings
 from lakelog.setup import history_setup, kept_options, lookups, source_flag
@@ -109,6 +110,7 @@ class Course(ABC):
         is_repeated: The topic is set up already. `draft` sets it.
         kept_options: The source's options that a replacement takes from the earlier setup. `draft` sets them.
         lookups: The other topics whose tables the transform reads, if `draft` has sampled the source.
+        guessed_key: The key's columns, if `draft` has guessed them.
     """
 
     def __init__(self, store: Store, dialog: Dialog) -> None:
@@ -118,6 +120,7 @@ class Course(ABC):
         self.is_repeated = False
         self.kept_options: set[str] = set()
         self.lookups: list[str] = []
+        self.guessed_key: list[str] = []
 
     def derive(self, request: SetupRequest) -> Section:
         """Sample the source, and return the section that fits it."""
@@ -127,7 +130,17 @@ class Course(ABC):
                 self.lookups = lookups.find_lookups(self.store.open_lake(), request.topic, sample)
 
         defaults = self.store.read_defaults()
-        return derive_section(request, self.dialog, lambda: self.start_spark(request), defaults, find_lookups)
+        return derive_section(
+            request,
+            self.dialog,
+            lambda: self.start_spark(request),
+            defaults,
+            on_transformed=find_lookups,
+            on_guessed_key=self._note_guess,
+        )
+
+    def _note_guess(self, columns: Sequence[str]) -> None:
+        self.guessed_key = list(columns)
 
     def start_spark(self, request: SetupRequest) -> SparkSession:
         """Return the session in which to read a sample."""
@@ -243,6 +256,8 @@ def plan_setup(request: SetupRequest, course: Course) -> SetupPlan:
         source = parse_source(table, "init", request.folder)
         kept = source.SETTINGS if course.is_repeated else course.kept_options
         course.properties |= source.record_setup(request.source_table, kept=kept)
+    if course.guessed_key and not course.is_repeated and "directory" in request.source_table:
+        course.properties[GUESSED_KEY_COLUMNS] = ",".join(course.guessed_key)
     course.review(settings)
     return SetupPlan(request, course, section, settings)
 

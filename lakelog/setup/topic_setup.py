@@ -154,10 +154,12 @@ def derive_section(
     start_spark: Callable[[], SparkSession],
     defaults: Mapping[str, Any],
     on_transformed: Callable[[Sample], None] = lambda sample: None,
+    on_guessed_key: Callable[[Sequence[str]], None] = lambda columns: None,
 ) -> dict[str, Any]:
     """Sample the source, and return the topic's section of lakelog.toml without the settings in ``defaults``.
 
-    ``on_transformed`` is called with the result of the source's transform, if it has one.
+    ``on_transformed`` is called with the result of the source's transform, if it has one. ``on_guessed_key`` is called
+    with a key that nobody has confirmed, unless the user has said that the last row of a key wins.
 
     Raises:
         InvalidRequest: The source cannot be sampled, a choice does not fit it, or a proposal was not accepted.
@@ -222,6 +224,8 @@ def derive_section(
     chosen = init.resolve_choices(sample, request.choices, request.source_table)
     adopted_table = request.adopted.table if request.adopted else None
     chosen = replace(chosen, adopted_table=adopted_table, is_key_guessed=is_key_guessed)
+    if is_key_guessed and request.choices.order_by != init.NONE:
+        on_guessed_key(chosen.keys)
 
     def declare() -> Additions:
         additions = open_sampler(replace(request, source_table=chosen.source_table)).declare(sample, chosen)
