@@ -59,7 +59,9 @@ def offer_pause(call: CommandContext, lake: BaseLake, names: Sequence[str]) -> b
     if not call.will_prompt:
         return False
     running = [
-        topic.name for topic in map(lake.topic, names) if not get_context(topic).pause and list_sources(topic.log)
+        topic.name
+        for topic in map(lake.topic, names)
+        if not get_context(topic).pause and list_sources(get_context(topic).log)
     ]
     question = f"Pause {', '.join(running)} first, so that no run loads the same input again?"
     return bool(running) and typer.confirm(question, True, err=True)

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import typer
 
+from lakelog.api.binding.access import get_context
 from lakelog.cli.console import output
 from lakelog.cli.console.context import CommandContext, register_command
 from lakelog.cli.console.topic_list import All, Topics, run_on_topics
@@ -35,7 +36,7 @@ def publish(
         print_published,
         activity="publishing",
         json_key="published",
-        select=lambda target: is_published(target.log),
+        select=lambda target: is_published(get_context(target).log),
     )
 
 

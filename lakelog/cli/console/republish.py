@@ -7,6 +7,7 @@ from typing import TYPE_CHECKING, Any
 
 import typer
 
+from lakelog.api.binding.access import get_context
 from lakelog.cli.console import output
 from lakelog.cli.console.context import CommandContext
 from lakelog.model.hints import cli_hint
@@ -23,7 +24,7 @@ def announce_publish(lake: BaseLake, topics: Sequence[str], *, no_publish: bool)
     from lakelog.publishing.target import list_published
 
     for name in topics:
-        for _, table in list_published(lake.topic(name).log):
+        for _, table in list_published(get_context(lake.topic(name)).log):
             action = "would keep the current rows in" if no_publish else "would then audit, and publish to"
             output.print_message(f"{name}: {action} {table}")
 
@@ -49,7 +50,7 @@ def report_changes(
         elif change.published is not None:
             if not call.json:
                 output.print_line(f"{name}: {change.published.summarize()}")
-        elif is_due(lake.topic(name).log):
+        elif is_due(get_context(lake.topic(name)).log):
             output.print_message(
                 f"{name}: the published table follows at the next run, or {cli_hint('publish', name)}."
             )

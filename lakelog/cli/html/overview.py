@@ -10,6 +10,7 @@ from functools import partial
 from typing import Any, TypeVar
 
 from lakelog.api.base_lake import BaseLake
+from lakelog.api.binding.access import get_context
 from lakelog.api.operations.inspection import read_snapshot_entries
 from lakelog.api.topic import Topic
 from lakelog.cli.html import activity, growth
@@ -133,7 +134,7 @@ def _read_topic(lake: BaseLake, name: str, status: TopicStatus | LakelogError, n
     view.verdicts = try_read("verdicts", lambda: _read_verdicts(lake, predicate), [])
     view.readers = try_read("readers", lambda: _read_consumer_groups(topic, status, now), [])
     view.loads = try_read("loads", lambda: topic.loads(limit=MAX_LOADS), [])
-    view.quarantined = try_read("the quarantine", lambda: activity.count_quarantined(topic.log), [])
+    view.quarantined = try_read("the quarantine", lambda: activity.count_quarantined(get_context(topic).log), [])
     for label, table in (("log", topic.bronze), ("latest table", topic.silver)):
         commits, size = try_read(f"the history of the {label}", partial(_read_history, lake, table), (list[Any](), 0))
         view.growth[label] = growth.build_size_series(commits, size)
@@ -166,8 +167,8 @@ def _read_runs(lake: BaseLake, topic: str) -> list[dict[str, Any]]:
 
 def _read_snapshots(topic: Topic) -> list[SnapshotLifetime]:
     retention = topic.config.number("snapshot.retention.ms")
-    entries = snapshot_registry.filter_visible(read_snapshot_entries(topic.log))
-    lost = find_lost_snapshots(topic.log, entries)
+    entries = snapshot_registry.filter_visible(read_snapshot_entries(get_context(topic).log))
+    lost = find_lost_snapshots(get_context(topic).log, entries)
     snapshots = []
     for entry in sorted(entries, key=lambda entry: (entry.created, entry.id.text)):
         until = entry.kept_until
@@ -212,7 +213,7 @@ def _read_verdicts(lake: BaseLake, predicate: str) -> list[dict[str, Any]]:
 
 def _read_consumer_groups(topic: Topic, status: TopicStatus, now: int) -> list[ConsumerGroup]:
     groups = []
-    for stored in positions.read_groups(topic.log):
+    for stored in positions.read_groups(get_context(topic).log):
         offsets = stored.position.offsets
         behind = sum(max(part.log_end_offset - offsets.get(part.partition, 0), 0) for part in status.partitions)
         groups.append(ConsumerGroup(stored.group, behind, as_datetime(stored.committed_ms), stored.is_active(now)))

@@ -303,7 +303,7 @@ def _publish(work: JobContext) -> Outcome:
         work,
         "published",
         PublishFlags.of(vars(work.given)).publish,
-        lambda topic: is_published(topic.log),
+        lambda topic: is_published(get_context(topic).log),
     )
 
 

@@ -11,6 +11,7 @@ from functools import partial
 from typing import TYPE_CHECKING, NamedTuple
 
 from lakelog.api.base_lake import BaseLake
+from lakelog.api.binding.access import get_context
 from lakelog.job.commands.self_test_steps import (
     BY_REVISION,
     VALUE_TYPE,
@@ -134,7 +135,7 @@ class PlanTest:
     def check_log_guard(self) -> str:
         """Insert a record at a log end that another append has overtaken."""
         with own_session.run_operation(self.lake.spark):
-            log = self.topic.log
+            log = get_context(self.topic).log
             outdated = read_log_end(log)
             self.topic.append([build_record(LATE_KEY, "late", 0)])
             version = tables.read_latest_version(log.spark, log.table)
@@ -146,7 +147,7 @@ class PlanTest:
         return "an append at an outdated log end failed and wrote nothing"
 
     def _is_used(self, plan: Plan) -> bool:
-        log = self.topic.log
+        log = get_context(self.topic).log
         return plans.is_allowed(log, plan) and (plan is not Plan.REPLACE_KEYS or replace_on.is_supported(log.spark))
 
     def _append(self) -> None:
@@ -166,7 +167,7 @@ class PlanTest:
 
     def _merge_twice(self) -> None:
         """Commit a merge, and then once more as a slower writer would, which the guard must stop."""
-        log = self.topic.log
+        log = get_context(self.topic).log
         merge = plan_merge(log, MergeOptions(), now=self.lake.clock(), known=None)
         with plans.trace_plans() as trace:
             commit_merge(log, merge)
