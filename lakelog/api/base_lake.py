@@ -13,11 +13,11 @@ from lakelog.api.binding.context import ContextAttribute
 from lakelog.api.binding.decorator import operation
 from lakelog.api.binding.lake_context import LakeContext, system_clock
 from lakelog.api.operations import adoption
-from lakelog.api.operations.queries import sql
 from lakelog.api.operations.recovery import lake_snapshots
 from lakelog.api.operations.repair.lake import repair_by_name
 from lakelog.api.operations.repair.plan import RepairPlan
 from lakelog.api.operations.topics import copying, lake_settings, lifecycle
+from lakelog.api.queries import sql
 from lakelog.api.topic import Topic
 from lakelog.errors import InvalidRequest
 from lakelog.model.arguments import validate_settings

@@ -10,12 +10,12 @@ from dataclasses import replace
 from functools import partial, wraps
 from typing import TYPE_CHECKING, Any, cast, overload
 
-from lakelog.api.binding import spark_backend
+from lakelog.api.backends import spark_backend
+from lakelog.api.backends.native_backend import NativeBackend
 from lakelog.api.binding.access import get_context
 from lakelog.api.binding.context import ContextAttribute, TopicContext
 from lakelog.api.binding.decorator import operation
 from lakelog.api.binding.discovery import Discoverable
-from lakelog.api.binding.native_backend import NativeBackend
 from lakelog.api.binding.warning_log import log_warnings
 from lakelog.api.operations import (
     consumers,

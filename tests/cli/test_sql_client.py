@@ -5,8 +5,8 @@ from unittest.mock import Mock
 import pytest
 
 from lakelog import InvalidRequest, Lake, NotFound
-from lakelog.api.operations.queries.sql_metadata import name_stored_tables
-from lakelog.api.operations.queries.sql_time_travel import NameResolver, pin_query
+from lakelog.api.queries.sql_metadata import name_stored_tables
+from lakelog.api.queries.sql_time_travel import NameResolver, pin_query
 from lakelog.errors import LakelogWarning
 from lakelog.model.names import TableRef
 from tests.job.catalogs import create_schema

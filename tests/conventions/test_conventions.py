@@ -117,6 +117,18 @@ def test_public_methods_are_operations() -> None:
     assert undecorated == exempt
 
 
+def test_no_module_uses_the_context_of_another_object() -> None:
+    """Only `get_context` leads from a lake or a topic to its context, and the import contracts limit its callers."""
+    uses = []
+    for path, tree in parse_modules():
+        for node in ast.walk(tree):
+            is_access = isinstance(node, ast.Attribute) and node.attr == "_context"
+            is_name = isinstance(node, ast.Constant) and node.value == "_context"
+            if is_name or (is_access and ast.unparse(node) != "self._context"):
+                uses.append(get_module_name(path))
+    assert uses == ["api.binding.access"]
+
+
 def test_no_banned_calls() -> None:
     violations = []
     for path, tree in parse_modules():

@@ -1,1 +1,1 @@
-"""What connects the public classes to their operations: shared state, the engine, and the handling of each call."""
+"""What connects the public classes to their operations: the contexts, and the handling of each call."""

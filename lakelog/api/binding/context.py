@@ -28,7 +28,7 @@ from lakelog.storage.table_properties import COMMENTS, IDENTITY, PARTITIONS, PRE
 if TYPE_CHECKING:
     from pyspark.sql import SparkSession
 
-    from lakelog.api.operations.recovery.expired_input import Rewindable
+    from lakelog.api.binding.rewindable import Rewindable
 
 
 @dataclass(repr=False)

@@ -29,7 +29,7 @@ from lakelog.storage.workarounds.query_errors import hide_own_query_errors
 if TYPE_CHECKING:
     from pyspark.sql import SparkSession
 
-    from lakelog.api.operations.recovery.expired_input import Rewindable
+    from lakelog.api.binding.rewindable import Rewindable
 
 
 def system_clock() -> int:

@@ -6,7 +6,7 @@ import logging
 from collections.abc import Sequence
 
 from lakelog.api.binding.context import TopicContext
-from lakelog.api.operations.recovery.expired_input import Rewindable
+from lakelog.api.binding.rewindable import Rewindable
 from lakelog.latest.erasure import waiting
 from lakelog.latest.erasure.erased_inputs import read_positions
 

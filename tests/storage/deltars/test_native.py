@@ -21,7 +21,7 @@ import pytest
 from deltalake import DeltaTable
 
 from lakelog import Damaged, InvalidRequest, Lake, NotFound, NotReady, TopicNotFound
-from lakelog.api.operations.queries.duckdb_query import connect_duckdb
+from lakelog.api.queries.duckdb_query import connect_duckdb
 from lakelog.log import native_scan
 from lakelog.model.names import TableRef
 from lakelog.storage.deltars import table

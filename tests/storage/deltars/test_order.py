@@ -11,7 +11,7 @@ import pytest
 from deltalake import write_deltalake
 
 from lakelog import InvalidRequest
-from lakelog.api.operations.queries.duckdb_query import connect_duckdb, execute_query
+from lakelog.api.queries.duckdb_query import connect_duckdb, execute_query
 from lakelog.latest import native_scan
 from lakelog.log import native_scan as log_scan
 from lakelog.model.delta_types import DeltaType, build_struct

@@ -10,8 +10,8 @@ import duckdb
 import pytest
 
 from lakelog import InvalidRequest, NotFound
-from lakelog.api.operations.queries.duckdb_query import query_topics
-from lakelog.api.operations.queries.sql_time_travel import PinnedQuery
+from lakelog.api.queries.duckdb_query import query_topics
+from lakelog.api.queries.sql_time_travel import PinnedQuery
 from lakelog.storage.deltars.rows import Rows
 
 COPY = "COPY (SELECT 1 AS a) TO '{file}'"

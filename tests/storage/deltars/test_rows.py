@@ -10,7 +10,7 @@ from typing import Any
 
 import pytest
 
-from lakelog.api.operations.queries.duckdb_query import connect_duckdb, execute_query
+from lakelog.api.queries.duckdb_query import connect_duckdb, execute_query
 from lakelog.cli.console.rows import print_frame
 from lakelog.errors import UNSUPPORTED_FEATURE, InvalidRequest, NotReady
 from lakelog.model.delta_types import DeltaType, build_struct

@@ -4,30 +4,13 @@ from __future__ import annotations
 
 import logging
 from collections.abc import Sequence
-from typing import NamedTuple, Protocol
+from typing import NamedTuple
 
+from lakelog.api.binding.rewindable import Rewindable
 from lakelog.log.source_positions import DatabaseRead
 from lakelog.log.stored_rows import LedgerRow
 from lakelog.model.topic_log import TopicLog
 from lakelog.recovery.restore.removed_inputs import Removal
-
-
-class Rewindable(Protocol):
-    """What a restore and an erasure need of a `Source`, which belongs to a higher layer."""
-
-    @property
-    def identity(self) -> str:
-        """The source's key in the ledger."""
-
-    def list_waiting(self, log: TopicLog) -> dict[str, int] | None:
-        """Return the positions of the input that waits, or None if only a load can tell."""
-
-    @property
-    def identities(self) -> tuple[str, ...]:
-        """All keys that the ledger may have for the source."""
-
-    def select_expired(self, log: TopicLog, entries: Sequence[LedgerRow]) -> list[LedgerRow] | None:
-        """Select the loads that the source cannot repeat, or return None if that is unknown."""
 
 
 class CheckedRemovals(NamedTuple):

@@ -8,17 +8,17 @@ from contextlib import suppress
 from functools import partial
 from typing import TYPE_CHECKING, cast
 
+from lakelog.api.backends.native_backend import NativeBackend
 from lakelog.api.binding.context import TopicContext
 from lakelog.api.binding.decorator import operation
 from lakelog.api.binding.lake_context import LakeContext
-from lakelog.api.binding.native_backend import NativeBackend
 from lakelog.api.binding.read_state import read_fresh_state, read_history_state
 from lakelog.api.operations.inspection import list_versions
-from lakelog.api.operations.queries import sql_metadata
-from lakelog.api.operations.queries.duckdb_query import query_topics, to_rows
-from lakelog.api.operations.queries.spark_query import validate_query
-from lakelog.api.operations.queries.sql_history import parse_history_request, tabulate_versions
-from lakelog.api.operations.queries.sql_time_travel import VIEW, PastRead, PinnedQuery, define_past_table, pin_query
+from lakelog.api.queries import sql_metadata
+from lakelog.api.queries.duckdb_query import query_topics, to_rows
+from lakelog.api.queries.spark_query import validate_query
+from lakelog.api.queries.sql_history import parse_history_request, tabulate_versions
+from lakelog.api.queries.sql_time_travel import VIEW, PastRead, PinnedQuery, define_past_table, pin_query
 from lakelog.errors import InvalidRequest, LakelogError, NotFound, TopicNotFound, build_needs_spark_error
 from lakelog.latest import checks, derived_views, fresh, history, views
 from lakelog.model.point_in_time import At

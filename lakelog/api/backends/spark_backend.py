@@ -7,8 +7,8 @@ from collections.abc import Iterable, Sequence
 from functools import partial
 from typing import TYPE_CHECKING, Any
 
+from lakelog.api.backends.native_backend import NativeBackend
 from lakelog.api.binding.context import TopicContext
-from lakelog.api.binding.native_backend import NativeBackend
 from lakelog.api.binding.read_state import read_fresh_state, read_history_state
 from lakelog.api.operations.inspection import list_snapshot_positions
 from lakelog.errors import Damaged, NotFound, NotReady

@@ -8,7 +8,7 @@ from itertools import takewhile
 from typing import TYPE_CHECKING
 
 from lakelog.api.binding.lake_context import LakeContext
-from lakelog.api.operations.queries.sql_time_travel import PUBLISHED, VIEW, NameResolver
+from lakelog.api.queries.sql_time_travel import PUBLISHED, VIEW, NameResolver
 from lakelog.errors import InvalidRequest
 from lakelog.latest import views
 from lakelog.model.hints import command_hint

@@ -8,8 +8,8 @@ from collections.abc import Callable, Iterator, Sequence, Set
 from concurrent.futures import ThreadPoolExecutor, wait
 from typing import TYPE_CHECKING, Any
 
-from lakelog.api.binding.native_backend import NativeBackend
-from lakelog.api.operations.queries.sql_time_travel import PUBLISHED, PinnedQuery, read_published_rows
+from lakelog.api.backends.native_backend import NativeBackend
+from lakelog.api.queries.sql_time_travel import PUBLISHED, PinnedQuery, read_published_rows
 from lakelog.errors import Damaged, InvalidConfig, InvalidRequest, NotFound, NotReady, TopicNotFound
 from lakelog.latest import views
 from lakelog.model.delta_types import build_struct

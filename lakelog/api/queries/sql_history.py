@@ -7,7 +7,7 @@ from collections.abc import Sequence
 from typing import TYPE_CHECKING, NamedTuple
 
 from lakelog.api.binding.lake_context import LakeContext
-from lakelog.api.operations.queries.sql_time_travel import VIEW, NameResolver
+from lakelog.api.queries.sql_time_travel import VIEW, NameResolver
 from lakelog.model.queries import strip_leading_comments, strip_trailing_semicolons
 from lakelog.model.results.versions import TopicVersion
 from lakelog.model.sql_tokens import blank_comments

@@ -1,0 +1,1 @@
+"""The reads of a topic, once through Spark and once through delta-rs."""
