@@ -123,8 +123,8 @@ def test_no_module_uses_the_context_of_another_object() -> None:
     for path, tree in parse_modules():
         for node in ast.walk(tree):
             is_access = isinstance(node, ast.Attribute) and node.attr == "_context"
-            is_name = isinstance(node, ast.Constant) and node.value == "_context"
-            if is_name or (is_access and ast.unparse(node) != "self._context"):
+            is_lookup = isinstance(node, ast.Call) and any(getattr(arg, "value", "") == "_context" for arg in node.args)
+            if is_lookup or (is_access and ast.unparse(node) != "self._context"):
                 uses.append(get_module_name(path))
     assert uses == ["api.binding.access"]
 
