@@ -6,7 +6,10 @@ import itertools
 import warnings
 from typing import TYPE_CHECKING, Any
 
+import pytest
+
 from lakelog import Lake
+from lakelog.api.operations.compaction import cleaning
 from lakelog.errors import LakelogError
 from tests.conformance import support
 from tests.conformance.case_run import CaseRun, stringify_keys
@@ -19,7 +22,7 @@ from tests.conftest import Clock
 if TYPE_CHECKING:
     from pyspark.sql import SparkSession
 
-    from lakelog import Topic
+    from lakelog import Cleaned, Topic
 
 MAX_PARTITIONS = 120
 _names = itertools.count(1)
@@ -131,7 +134,7 @@ class Group:
             "configure": lambda: self.topic.configure(arguments["config"]),
             "rebuild": lambda: self._rebuild(arguments),
             "roll": lambda: self.topic.roll(),
-            "clean": lambda: self.topic.clean(force=arguments.get("force", False)),
+            "clean": lambda: self._clean(arguments),
             "delete_records": lambda: self.topic.delete_records(
                 self.case_runs[0].base + arguments.get("partition", 0), arguments.get("offset", -1)
             ),
@@ -147,6 +150,13 @@ class Group:
         for case_run, step in steps:
             if step and expect:
                 self._check_result(case_run, step[0], do, expect, result)
+
+    def _clean(self, arguments: dict[str, Any]) -> Cleaned:
+        """Clean, and leave idle segments open if a case depends on that."""
+        with pytest.MonkeyPatch.context() as patch:
+            if any(case_run.case.id in support.OPEN_SEGMENT_CASES for case_run in self.case_runs):
+                patch.setattr(cleaning, "is_old", lambda tail, roll_ms, now: False)
+            return self.topic.clean(force=arguments.get("force", False))
 
     def _merge(self, arguments: dict[str, Any]) -> None:
         """Merge, and record the table version if the step has a label."""

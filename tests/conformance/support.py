@@ -47,6 +47,9 @@ EXPECT_FIELDS = {
 }
 # Cases that depend on cleaning in a way that `needs_cleaning` cannot detect.
 CLEANER_CASES = {"Z04"}
+# Cases in which an old active segment stays open, as in Kafka. lakelog's clean deliberately closes such a segment, so
+# they run without that step.
+OPEN_SEGMENT_CASES = {"E29", "F05", "F11", "F12", "Z07"}
 # The first epoch of a topic. Cases count epochs from 0.
 FIRST_EPOCH = 0
 DELETE_RETENTION_MS = 86_400_000
