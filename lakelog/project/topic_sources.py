@@ -15,6 +15,7 @@ from lakelog.model.names import TableRef, check_topic_name, resolve_root
 from lakelog.model.targets import CURRENT
 from lakelog.publishing import target
 from lakelog.sources.configured import SOURCE_TYPES
+from lakelog.sources.table.settings import DELETE
 
 TOPIC = "topic"
 TABLE = "table"
@@ -63,7 +64,9 @@ class PublishedTables:
         if table.path is not None and Path(location).is_relative_to(self.folder):
             # It moves with the file, and so keeps its identity only as a relative path.
             location = f"./{os.path.relpath(location, self.folder)}"
-        return {TABLE: location} | {key: value for key, value in entry.items() if key != TOPIC}
+        # A published table has current rows, so a row that leaves it is a delete, whatever its history shows.
+        defaults = {TABLE: location, "removed_rows": DELETE}
+        return defaults | {key: value for key, value in entry.items() if key != TOPIC}
 
     def locate_named(self, entries: list[Any]) -> dict[str, TableRef]:
         """Return the table that is read for each topic that valid entries name."""

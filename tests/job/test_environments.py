@@ -93,6 +93,10 @@ def test_source_names_a_topic_of_the_lake_in_use(read, tmp_path):
     text = 'root = "./lake"\n[topics.orders]\n[topics.totals]\nsources = [{topic = "orders", where = "qty > 0"}]\n'
     (source,) = read(text).sources["totals"]
     assert (source.table, source.mapping.where) == (f"{tmp_path}/lake/orders/published", "qty > 0")
+    assert source.removed_rows == "delete"
+    assert (
+        read(text.replace("where =", 'removed_rows = "ignore", where =')).sources["totals"][0].removed_rows == "ignore"
+    )
     assert read(text, root="main.lake").sources["totals"][0].table == "main.lake.orders_published"
     named = f'{text}[defaults.settings]\npublish.table = "main.sales.{{topic}}"'
     assert read(named).sources["totals"][0].table == "main.sales.orders"
