@@ -15,7 +15,6 @@ from lakelog.api.backends.native_backend import NativeBackend
 from lakelog.api.binding.access import get_context
 from lakelog.api.binding.context import ContextAttribute, TopicContext
 from lakelog.api.binding.decorator import operation
-from lakelog.api.binding.discovery import Discoverable
 from lakelog.api.binding.warning_log import log_warnings
 from lakelog.api.operations import (
     consumers,
@@ -97,7 +96,6 @@ from lakelog.model.results import (
     WhatIf,
 )
 from lakelog.model.snapshot_id import Keep, check_name
-from lakelog.model.topic_log import TopicLog
 from lakelog.quality import pages
 from lakelog.quality.requeue import Correction
 from lakelog.quality.selection import Fix, Selection
@@ -132,7 +130,7 @@ def _spark_operation[Method: Callable[..., Any]](method: Method) -> Method:
     return operation(cast("Method", call))
 
 
-class Topic(Discoverable):
+class Topic:
     """A log of keyed records, and a table with the latest row of each key.
 
     Get one from `Lake.create_topic` or `Lake.topic`. Each operation reloads the configuration. In a lake without a
@@ -158,11 +156,8 @@ class Topic(Discoverable):
         Compact and remove data: clean, roll, maintain, truncate, delete_records, erase
     """
 
-    _INTERNAL = ("clock", "log")
-
     root = ContextAttribute[str]()
     name = ContextAttribute[str]()
-    clock = ContextAttribute[Callable[[], int]]()
     bronze = ContextAttribute[TableRef]()
     silver = ContextAttribute[TableRef]()
     partitions = ContextAttribute[int]()
@@ -184,10 +179,6 @@ class Topic(Discoverable):
         """The Spark session."""
         self._context.require_session("spark")
         return self._context.spark
-
-    @spark.setter
-    def spark(self, session: SparkSession) -> None:
-        self._context.user_session = session
 
     def __eq__(self, other: object) -> bool:
         return self._context == get_context(other) if isinstance(other, Topic) else NotImplemented
@@ -228,11 +219,6 @@ class Topic(Discoverable):
         return [name for name, _, _ in list_flat_columns(self.key, self.value)] + list(METADATA_COLUMNS)
 
     @property
-    def log(self) -> TopicLog:
-        """The topic's tables, types and configuration, as the internal packages take them."""
-        return self._context.log
-
-    @property
     def accepted(self) -> list[str]:
         """The ids of the hazards that `resume` has accepted, oldest first."""
         return self._context.accepted
@@ -262,12 +248,14 @@ class Topic(Discoverable):
             storage: Also measure the live and retained bytes of each table.
         """
         self.refresh()
-        result, self._context.cached_end = read_status(self.log, known=self._context.cached_end, now=self.clock())
+        result, self._context.cached_end = read_status(
+            self._context.log, known=self._context.cached_end, now=self._context.clock()
+        )
         result = publishing.add_status(self._context, replace(result, pause=self._context.pause))
         result = retained_data.add_status(self._context, result)
         if result.epoch:
-            result = replace(result, lost_files=find_lost_files(self.log))
-        return storage_use.add_storage(self.log, result) if storage else result
+            result = replace(result, lost_files=find_lost_files(self._context.log))
+        return storage_use.add_storage(self._context.log, result) if storage else result
 
     @_spark_operation
     def pause(self, reason: str = "") -> Pause:
@@ -802,7 +790,7 @@ class Topic(Discoverable):
             at: A snapshot, version or time, as in `latest`.
         """
         self.refresh()
-        return time_travel.read_rows(self.log, at)
+        return time_travel.read_rows(self._context.log, at)
 
     @contextmanager
     def reading(self, *points: Point) -> Iterator[None]:
@@ -879,19 +867,19 @@ class Topic(Discoverable):
     @operation
     def ends(self) -> dict[int, int]:
         """Return each partition's log end offset: the offset its next record will get."""
-        return read_log_end(self.log).ends()
+        return read_log_end(self._context.log).ends()
 
     @operation
     def position(self) -> Position:
         """Return the position at the end of the log."""
         end = self._context.read_end()
-        return Position(end.ends(), end.epoch, self.log.uuid)
+        return Position(end.ends(), end.epoch, self._context.log.uuid)
 
     @operation
     def start(self) -> Position:
         """Return the position at the start of the log."""
         end = self._context.read_end()
-        return Position(end.starts(), end.epoch, self.log.uuid)
+        return Position(end.starts(), end.epoch, self._context.log.uuid)
 
     @_spark_operation
     def offset_for(self, at: str | datetime.datetime) -> Position:
@@ -1013,7 +1001,7 @@ class Topic(Discoverable):
         """
         list_snapshots = partial(inspection.list_snapshot_positions, self._context)
         return validate_position.validate_fetch(
-            self.log, self._context.read_end(), partition, offset, epoch, list_snapshots
+            self._context.log, self._context.read_end(), partition, offset, epoch, list_snapshots
         )
 
     @_spark_operation
@@ -1034,7 +1022,7 @@ class Topic(Discoverable):
             InvalidRequest: The position belongs to another topic, lacks partitions, or has a newer epoch.
         """
         list_snapshots = partial(inspection.list_snapshot_positions, self._context)
-        return validate_position.validate(self.log, self._context.read_end(), position, list_snapshots)
+        return validate_position.validate(self._context.log, self._context.read_end(), position, list_snapshots)
 
     @_spark_operation
     def bootstrap(self, snapshot: Point = None) -> Bootstrap:
@@ -1083,7 +1071,8 @@ class Topic(Discoverable):
         """
         self.refresh()
         return next(
-            (consumer.position for consumer in positions.read_groups(self.log) if consumer.group == group), None
+            (consumer.position for consumer in positions.read_groups(self._context.log) if consumer.group == group),
+            None,
         )
 
     @_spark_operation
@@ -1097,7 +1086,7 @@ class Topic(Discoverable):
             Whether the group had a position.
         """
         self.refresh()
-        return positions.unregister(self.log, group)
+        return positions.unregister(self._context.log, group)
 
     @operation
     def lag(self, *, cleaning: bool = False) -> Lag:
@@ -1110,7 +1099,7 @@ class Topic(Discoverable):
             The log's end offsets, and an entry in ``groups`` for each consumer group.
         """
         end = self._context.read_end()
-        return read_lag(self.log, end, cleaning=cleaning, now=self.clock())
+        return read_lag(self._context.log, end, cleaning=cleaning, now=self._context.clock())
 
     @_spark_operation
     def export(self, directory: str | os.PathLike[str], snapshot: Point = None) -> Exported:
@@ -1204,7 +1193,7 @@ class Topic(Discoverable):
         """
         validate_int("limit", limit, least=1)
         self.refresh()
-        return ResultList(loads.read_loads(self.log, limit))
+        return ResultList(loads.read_loads(self._context.log, limit))
 
     @_spark_operation
     def revert(
@@ -1278,7 +1267,7 @@ class Topic(Discoverable):
         Cost: one read of the snapshot registry.
         """
         self.refresh()
-        return time_travel.find_snapshot(self.log, name).to_result(self.log.root)
+        return time_travel.find_snapshot(self._context.log, name).to_result(self._context.log.root)
 
     @_spark_operation
     def delete_snapshot(self, name: str | Snapshot, *, dry_run: bool = False) -> SnapshotDeleted:
@@ -1338,7 +1327,7 @@ class Topic(Discoverable):
         in the range adds about one `diff`.
         """
         self.refresh()
-        return change_feed.read_changes(self.log, since, until)
+        return change_feed.read_changes(self._context.log, since, until)
 
     @_spark_operation
     def diff(self, before: Point, after: Point = None) -> DataFrame:
@@ -1364,7 +1353,7 @@ class Topic(Discoverable):
         Cost: two reads of the latest table and one join by key, when the DataFrame is evaluated.
         """
         self.refresh()
-        return time_travel.diff(self.log, before, after)
+        return time_travel.diff(self._context.log, before, after)
 
     @_spark_operation
     def restore(
@@ -1479,7 +1468,7 @@ class Topic(Discoverable):
         Cost: one commit with a small file per partition. Concurrent appends retry.
         """
         self._context.prepare_write()
-        return Rolled(self.name, roll(self.log, lambda tail: True, now=self.clock()))
+        return Rolled(self.name, roll(self._context.log, lambda tail: True, now=self._context.clock()))
 
     @_spark_operation
     def truncate(self, to_snapshot: str, *, dry_run: bool = False) -> Truncated:
@@ -1747,7 +1736,7 @@ class Topic(Discoverable):
         Cost: at most one small Spark job.
         """
         self.refresh()
-        return ResultList(verdicts.read_verdicts(self.log, door=door, limit=limit))
+        return ResultList(verdicts.read_verdicts(self._context.log, door=door, limit=limit))
 
     @_spark_operation
     def write_page(self, path: str) -> None:

@@ -9,6 +9,7 @@ from unittest.mock import patch
 import pytest
 
 from lakelog import InvalidConfig, InvalidRequest, Lake, LakelogError, LakelogWarning
+from lakelog.api.binding.access import get_context
 from lakelog.sources.adoption import applied_events
 from tests.sources.kafka import topics as kafka
 from tests.sources.kafka.broker import running
@@ -293,7 +294,7 @@ def test_events_without_a_newer_version_are_not_skipped(shop):
 
 @pytest.mark.long
 def test_kafka_tombstones_supply_no_version_and_count_in_any_partition(lake, spark):
-    log = lake.create_topic("t", key="INT", value="rev INT", order_by="rev").log
+    log = get_context(lake.create_topic("t", key="INT", value="rev INT", order_by="rev")).log
     # The tombstone of key 1 is the first message of a new partition. Key 2 was created again at a lower version.
     events = spark.sql(
         "SELECT *, version IS NULL AS tombstone, true AS is_valid, bigint(NULL) AS digest FROM VALUES"

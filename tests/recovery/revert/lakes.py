@@ -9,6 +9,7 @@ import pytest
 from deltalake import DeltaTable
 
 from lakelog import InvalidRequest, Lake
+from lakelog.api.binding.access import get_context
 
 COLUMN = {"compaction.strategy": "column", "compaction.strategy.column": "rev"}
 
@@ -19,7 +20,7 @@ def create(lake, config=None, **options):
 
 def without_spark(topic):
     """Open the same topic without a session, which appends and reads much faster."""
-    return Lake(topic.root, clock=topic.clock).topic(topic.name)
+    return Lake(topic.root, clock=get_context(topic).clock).topic(topic.name)
 
 
 def append(topic, v, ids, rev=1, **options):

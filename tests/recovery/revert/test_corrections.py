@@ -57,7 +57,7 @@ def test_a_corrected_file_that_is_appended_directly_loses_ties_and_wins_with_a_h
     topic.append(write(file, "1,fixed,2", "2,fixed,3"))
     assert read_fresh(topic) == {1: ("good", 2), 2: ("fixed", 3)}
     # The next file of that name is new data.
-    assert not LoadOrder(Appends(without_spark(topic).log)).list_uncorrected()
+    assert not LoadOrder(Appends(get_context(without_spark(topic)).log)).list_uncorrected()
 
 
 @pytest.mark.long
