@@ -8,7 +8,6 @@ from dataclasses import asdict, dataclass, field, fields, replace
 
 from lakelog.model.retry import retry_on_conflict
 from lakelog.model.topic_log import TopicLog
-from lakelog.model.topic_properties import ADOPTED_TABLE as ADOPTED_TABLE
 from lakelog.model.topic_properties import TAKEOVER
 from lakelog.storage import table_properties
 

@@ -21,7 +21,6 @@ from lakelog.model.topic_properties import (
     PREDECESSORS,
     RENAMED_COLUMNS,
 )
-from lakelog.model.topic_properties import OWNED_TABLE as OWNED_TABLE
 from lakelog.publishing import columns, copies
 from lakelog.publishing.copies import OtherLake
 from lakelog.publishing.state import Cursor, TableState, describe_commit, read_state
