@@ -96,9 +96,7 @@ def intercept_commit(proxy: Proxy, handle: Handler) -> None:
 def check_one_lease_per_topic(root: str) -> None:
     lake = open_native(root, system_clock)
     with ThreadPoolExecutor() as pool:
-        leases = list(
-            pool.map(lambda run: lease.acquire_free(get_context(lake), {"contested": run})["contested"], "abcd")
-        )
+        leases = list(pool.map(lambda run: lease.acquire_free(lake, {"contested": run})["contested"], "abcd"))
 
     assert len({held.run for held in leases}) == 1
     query = "SELECT run_id FROM t WHERE topic = 'contested'"
@@ -329,7 +327,7 @@ def test_commit_survives(root: str, proxy: Proxy, fault: str) -> None:
         ),
     )
 
-    assert lease.acquire(get_context(lake), "new", "ours").number == 1
+    assert lease.acquire(lake, "new", "ours").number == 1
     assert proxy.handle is None and Table(table).version == before + 1
 
 
@@ -355,20 +353,18 @@ def test_write_outlasts_throttling(root: str, proxy: Proxy) -> None:
     lake, refusals = open_native(root, system_clock), [build_error(503, "SlowDown")] * 6
     proxy.handle = lambda request: refusals.pop() if refusals and request.kind == "PUT" else proxy.forward(request)
 
-    assert lease.acquire(get_context(lake), "new", "ours").number == 1
+    assert lease.acquire(lake, "new", "ours").number == 1
     assert refusals == []
 
 
 @pytest.mark.integration
 def test_loser_of_a_commit_leaves_no_file(root: str, proxy: Proxy) -> None:
     lake, table = open_native(root, system_clock), runs_table.get_runs_table(root)
-    intercept_commit(
-        proxy, lambda request: lease.acquire(get_context(lake), "new", "theirs") and proxy.forward(request)
-    )
+    intercept_commit(proxy, lambda request: lease.acquire(lake, "new", "theirs") and proxy.forward(request))
     proxy.take_requests()
 
     with pytest.raises(Conflict, match="another run is in progress"):
-        lease.acquire(get_context(lake), "new", "ours")
+        lease.acquire(lake, "new", "ours")
     lost, won = [request.key for request in proxy.requests if request.kind == "PUT" and "/part-" in request.key]
     files = {item["path"] for item in stores.connect(None, root).list(stores.get_key(table.path)).collect()}
     assert (lost in files, won in files) == (False, True)
@@ -397,7 +393,7 @@ def test_store_that_refuses_is_not_damage(proxy, stored, monkeypatch, refused, s
         if not refused or (request.kind == "PUT" and refused in request.key)
         else proxy.forward(request)
     )
-    calls = [lambda: lease.acquire(get_context(lake), "new", "ours")]
+    calls = [lambda: lease.acquire(lake, "new", "ours")]
     calls += [] if refused else [lambda: survey_table(None, runs_table.get_runs_table(lake.root))]
     for call in calls:
         with pytest.raises(NotReady) as caught:
@@ -412,8 +408,8 @@ def test_checkpoints_and_compaction_keep_the_table_short(root: str, monkeypatch:
     monkeypatch.setattr(runs_table, "COMPACTION_INTERVAL", 8)
     lake, table = open_native(root, system_clock), runs_table.get_runs_table(root)
     for number in range(12):
-        lease.acquire(get_context(lake), f"topic{number}", f"run{number}")
-    lease.compact_if_due(get_context(lake))
+        lease.acquire(lake, f"topic{number}", f"run{number}")
+    lease.compact_if_due(lake)
 
     assert len(Table(table).files()) <= 2
     assert {f"topic{number}" for number in range(12)} <= set(lease.read_newest(Table(table)))

@@ -6,7 +6,6 @@ from typing import TYPE_CHECKING
 
 import pytest
 
-from lakelog.api.binding.access import get_context
 from lakelog.compaction import truncate
 from tests.interleaving import run_before_first_call
 from tests.log.topics import append_records, collect_records, create_orders
@@ -35,7 +34,7 @@ def test_slow_truncation_spares_records_of_new_epoch(
     other: list[Topic] = []
 
     def goes_on() -> None:
-        other.append(get_context(lake.topic("orders")))
+        other.append(lake.topic("orders"))
         other[0].restore(early)
         append_records(other[0], (0, "x", "1"), (0, "y", "1"))
 

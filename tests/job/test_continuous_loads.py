@@ -148,7 +148,7 @@ def test_busy_cycles_collect_the_garbage_of_the_jvm_that_they_started(
         lambda: load(folder=tmp_path, environment={}),
         RunOptions(every="10 seconds"),
         Caller(),
-        lake=get_context(None if is_own_session else lake),
+        lake=None if is_own_session else get_context(lake),
     )
     counts = []
     for number, has_work in enumerate([True, False, True, False]):

@@ -5,10 +5,11 @@ from pathlib import Path
 
 import pytest
 
-from lakelog import InvalidConfig, InvalidRecords, InvalidRequest, Lake, Topic
+from lakelog import InvalidConfig, InvalidRecords, InvalidRequest, Lake
 from lakelog.api.binding.access import get_context
 from lakelog.api.binding.lake_table import LakeTable
 from lakelog.api.operations import publishing
+from lakelog.api.operations.topics import copying
 from lakelog.errors import IncompleteHistoryWarning
 from lakelog.maintenance import create
 from lakelog.sources.files.directory import DirectorySource
@@ -166,7 +167,7 @@ def test_an_interrupted_copy_resumes_and_takes_over_the_published_table(lake, tm
 
     for owner, name in (
         (create, "complete"),
-        (Topic, "merge"),
+        (copying, "merge_topic"),
         (LakeTable, "register_topic"),
         (publishing, "publish_topic"),
     ):
