@@ -6,13 +6,19 @@ import runpy
 
 import pytest
 
-from lakelog.ingest.transforms.code_digest import digest_code
+from lakelog.ingest.transforms.code_digest import digest_code, may_mention
 from lakelog.model.transform import Transform
 
 FILES = {
     "silver.py": """
 import rates
 from masks import hide
+from units import *
+
+try:
+    from labels import LABEL
+except ImportError:
+    LABEL = "none"
 
 LIMIT = 5
 NAMES = {}
@@ -23,12 +29,14 @@ def narrow(rows):
     return rows.filter(rows.qty < LIMIT).replace(NAMES)
 
 def clean(rows):
-    return hide(narrow(rows), rates.VAT)
+    return hide(narrow(rows), rates.VAT).select(GRAMS, LABEL)
 
 def main(lake):
     lake.adopt("orders", transform=clean, trial=True)
 """,
     "masks.py": "def hide(rows, rate):\n    return rows.drop('mail')\n\ndef other():\n    return 'unused'\n",
+    "units.py": "from silver import *\nGRAMS = 1000\nOUNCES = 16\n",
+    "labels.py": "LABEL = 'north'\n",
     "rates.py": "VAT = 19\n",
 }
 
@@ -49,6 +57,9 @@ def folder(tmp_path):
         ('"b"', '"c"', True),
         ("'mail'", "'phone'", True),
         ("VAT = 19", "VAT = 7", True),
+        ("1000", "100", True),
+        ("north", "south", True),
+        ("OUNCES = 16", "OUNCES = 12", False),
         ("def clean(rows):", "# Reviewed.\n\ndef clean(rows):  ", False),
         (", trial=True", "", False),
         ("unrelated", "other", False),
@@ -62,6 +73,12 @@ def test_only_the_code_that_the_function_uses_counts(folder, old, new, counts):
     (folder / name).write_text(FILES[name].replace(old, new))
     assert before is not None
     assert (digest_code(transform) != before) is counts
+
+
+@pytest.mark.parametrize(("package", "is_possible"), [("company.totals", True), ("pyspark.sql.functions", False)])
+def test_an_installed_helper_may_do_anything(tmp_path, package, is_possible):
+    (tmp_path / "job.py").write_text(f"from {package} import tidy\n\ndef clean(rows):\n    return tidy(rows)\n")
+    assert may_mention(Transform("job:clean", str(tmp_path)), ["group"]) is is_possible
 
 
 def test_a_function_and_its_name_have_one_digest(tmp_path):

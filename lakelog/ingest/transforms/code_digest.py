@@ -12,17 +12,19 @@ import hashlib
 import inspect
 import linecache
 import sys
-from collections.abc import Collection, Iterator
+from collections.abc import Collection, Iterator, Sequence
 from pathlib import Path
 
 from lakelog.model.transform import Transform, digest_arguments, unwrap_function
 
 DEFINITIONS = (ast.FunctionDef, ast.AsyncFunctionDef, ast.ClassDef)
+# The packages whose functions do only what their names say.
+KNOWN_PACKAGES = frozenset({"pyspark", "lakelog", *sys.stdlib_module_names})
 
 
 def digest_code(transform: Transform) -> str | None:
     """Return a digest of the function's code and arguments, or None if it has neither source text nor arguments."""
-    parts = sorted({repr(_simplify(node)) for node in _find_code(transform)})
+    parts = sorted({repr(_simplify(node)) for node in _Code().find(transform)})
     if transform.arguments:
         parts.append(digest_arguments(transform.arguments))
     return hashlib.sha256(repr(parts).encode()).hexdigest()[:16] if parts else None
@@ -30,32 +32,25 @@ def digest_code(transform: Transform) -> str | None:
 
 def mentions(transform: Transform, word: str) -> bool:
     """Return whether the code that `digest_code` covers has a word, as a name or in a string."""
-    return any(word in ast.dump(node).lower() for node in _find_code(transform))
+    return any(word in ast.dump(node).lower() for node in _Code().find(transform))
 
 
 def may_mention(transform: Transform, words: Collection[str]) -> bool:
-    """Return whether the code has any of these words, or has no source text that could tell."""
-    code = " ".join(ast.dump(node).lower() for node in _find_code(transform))
-    return not code or any(word in code for word in words)
+    """Return whether the code has any of these words, or is not all there to tell, as with an installed helper."""
+    code = _Code()
+    text = " ".join(ast.dump(node).lower() for node in code.find(transform))
+    return not text or code.uses_other_package or any(word in text for word in words)
 
 
-def _find_code(transform: Transform) -> list[ast.AST]:
-    try:
-        return _find_named(transform) if isinstance(transform.function, str) else _find_given(transform.function)
-    except (OSError, SyntaxError, TypeError, ValueError):
-        return []
-
-
-def _find_named(transform: Transform) -> list[ast.AST]:
+def _find_named(code: _Code, transform: Transform) -> list[ast.AST]:
     module, _, name = str(transform).partition(":")
     file = _locate_module(module, [transform.folder, *sys.path])
-    return [] if file is None else list(_Code().follow(file, {name.partition(".")[0]}))
+    return [] if file is None else list(code.follow(file, {name.partition(".")[0]}))
 
 
-def _find_given(function: object) -> list[ast.AST]:
+def _find_given(code: _Code, function: object) -> list[ast.AST]:
     defined = inspect.unwrap(unwrap_function(function))
     file = Path(inspect.getfile(defined))
-    code = _Code()
     if "<" not in defined.__qualname__:
         return list(code.follow(file, {defined.__qualname__.partition(".")[0]}))
     # A lambda or a local function has no name in its file.
@@ -83,6 +78,17 @@ class _Code:
     def __init__(self) -> None:
         self._trees: dict[Path, ast.Module] = {}
         self._visited: set[ast.AST] = set()
+        self._starred: set[tuple[ast.alias, str]] = set()
+        self.uses_other_package = False
+
+    def find(self, transform: Transform) -> list[ast.AST]:
+        """List the statements of a transform, or none if they cannot be read."""
+        try:
+            if isinstance(transform.function, str):
+                return _find_named(self, transform)
+            return _find_given(self, transform.function)
+        except (OSError, SyntaxError, TypeError, ValueError):
+            return []
 
     def parse(self, file: Path) -> ast.Module:
         """Parse a file, or the cell of a notebook, which only `linecache` has."""
@@ -93,7 +99,7 @@ class _Code:
 
     def follow(self, file: Path, names: Collection[str]) -> Iterator[ast.AST]:
         """Yield the statements of a file that define some names, and those that they depend on."""
-        for statement in self.parse(file).body:
+        for statement in _list_statements(self.parse(file).body):
             if isinstance(statement, (ast.Import, ast.ImportFrom)):
                 yield from self._follow_import(file, statement, names)
             elif statement not in self._visited and not _list_defined_names(statement).isdisjoint(names):
@@ -111,17 +117,37 @@ class _Code:
         package = file.parent
         root = next((folder for folder in file.parents if not (folder / "__init__.py").is_file()), package)
         for alias in statement.names:
-            if (alias.asname or alias.name).partition(".")[0] not in names or alias in self._visited:
+            if alias.name == "*":
+                wanted = [name for name in names if (alias, name) not in self._starred]
+                self._starred.update((alias, name) for name in wanted)
+            else:
+                is_used = (alias.asname or alias.name).partition(".")[0] in names
+                wanted = [alias.name] if is_used and alias not in self._visited else []
+            if not wanted:
                 continue
             self._visited.add(alias)
             module = getattr(statement, "module", None) or ""
             level = getattr(statement, "level", 0)
             folders = [file.parents[level - 1]] if 0 < level <= len(file.parents) else [root]
             if whole := _locate_module(f"{module}.{alias.name}".lstrip("."), folders):
-                defined = [name for item in self.parse(whole).body for name in _list_defined_names(item)]
+                statements = _list_statements(self.parse(whole).body)
+                defined = [name for item in statements for name in _list_defined_names(item)]
                 yield from self.follow(whole, defined)
             elif module and (origin := _locate_module(module, folders)):
-                yield from self.follow(origin, [alias.name])
+                yield from self.follow(origin, wanted)
+            elif (module or alias.name).partition(".")[0] not in KNOWN_PACKAGES:
+                self.uses_other_package = True
+
+
+def _list_statements(body: Sequence[ast.AST]) -> Iterator[ast.stmt]:
+    """Yield the statements that an import runs, also those under ``if``, ``try`` and ``with``."""
+    for node in body:
+        if isinstance(node, ast.If) and "__name__" in _list_read_names(node.test):
+            continue
+        if isinstance(node, (ast.If, ast.Try, ast.ExceptHandler, ast.With)):
+            yield from _list_statements(list(ast.iter_child_nodes(node)))
+        elif isinstance(node, ast.stmt):
+            yield node
 
 
 def _list_defined_names(statement: ast.stmt) -> set[str]:
