@@ -7,7 +7,7 @@ from typing import TYPE_CHECKING, NamedTuple
 
 from lakelog.ingest.inputs.tabular import flatten_types
 from lakelog.maintenance.transfer import reshape
-from lakelog.model.mapping import RowMapping, find_references, parse_output_name
+from lakelog.model.mapping import RowMapping, find_references, parse_output_name, parse_rename
 from lakelog.sources import loaded_with
 from lakelog.storage import tables
 
@@ -24,10 +24,12 @@ class MappingChanges(NamedTuple):
     Attributes:
         reasons: The changes that earlier rows would bypass, each as a clause.
         where: A new condition that can be applied to earlier rows instead.
+        columns: The columns whose item in ``select`` has changed, in lower case.
     """
 
     reasons: list[str]
     where: str | None = None
+    columns: frozenset[str] = frozenset()
 
 
 def find_changes(live: TopicContext, sources: Sequence[Source]) -> MappingChanges:
@@ -41,7 +43,17 @@ def find_changes(live: TopicContext, sources: Sequence[Source]) -> MappingChange
     reasons = [item.describe() for item in changes if item.option != "where" or (item.after and where is None)]
     if not is_recorded and not reasons and any(loaded_with.describe_options(source) for source in sources):
         reasons = [UNRECORDED]
-    return MappingChanges(reasons, where)
+    items = set()
+    for change in (change for change in changes if change.option == "select"):
+        items |= set(change.before or ()) ^ set(change.after or ())
+    columns = {parse_output_name(item).lower() for item in items if not _keeps_column(item)}
+    return MappingChanges(reasons, where, frozenset(columns))
+
+
+def _keeps_column(item: str) -> bool:
+    """Return whether an item of ``select`` only passes a column on under its own name."""
+    names = parse_rename(item)
+    return names is not None and names[0].lower() == names[1].lower()
 
 
 def _find_stored_condition(live: TopicContext, sources: Sequence[Source]) -> str | None:
@@ -53,7 +65,8 @@ def _find_stored_condition(live: TopicContext, sources: Sequence[Source]) -> str
     if conditions or not where:
         return None
     read = {path[0].lower() for path in find_references(where)}
-    computed = {parse_output_name(item).lower() for source in sources for item in source.mapping.computed}
+    items = [item for source in sources for item in source.mapping.select if not _keeps_column(item)]
+    computed = {parse_output_name(item).lower() for item in items}
     if read & computed or read.isdisjoint(map(str.lower, flatten_types(live.types))):
         return None
     flat = reshape.select_columns(live.log, tables.read(live.spark, live.silver), RowMapping())

@@ -2,19 +2,22 @@
 
 from __future__ import annotations
 
-from collections.abc import Mapping
+from collections.abc import Callable, Mapping
 from dataclasses import replace
 
 from lakelog.api.binding.context import TopicContext
 from lakelog.api.operations.topics import side_topics
 from lakelog.api.operations.topics.side_topics import Earlier, Switch
-from lakelog.backfill import lost_periods, staging
+from lakelog.backfill import lost_periods, shared_keys, staging
 from lakelog.backfill.handover import Handover
-from lakelog.backfill.lost_input import LostInput, format_names
+from lakelog.backfill.load_order import LoadOrder
+from lakelog.backfill.lost_input import MAX_NAMES, LostInput, format_names
 from lakelog.backfill.mapping_changes import MappingChanges, find_changes
+from lakelog.backfill.previewed_files import list_taken_back
 from lakelog.backfill.staging import Definition
 from lakelog.backfill.successor import DROP, INPUT_LOST, KEEP, UNCHANGED, Successor
 from lakelog.errors import Damaged, Refused, extend_message
+from lakelog.ingest.inputs.tabular import flatten_type
 from lakelog.latest.erasure import erased_keys
 from lakelog.latest.erasure.erased_inputs import has_unrecorded_limits
 from lakelog.latest.fresh import TopicState, read_topic_state
@@ -24,7 +27,7 @@ from lakelog.log.loads import Appends
 from lakelog.metadata import snapshot_registry
 from lakelog.metadata.progress import read_progress
 from lakelog.metadata.tail import scan_log_end
-from lakelog.model.hints import spell_option
+from lakelog.model.hints import spell_command, spell_option
 from lakelog.model.names import TableRef
 from lakelog.model.results.backfills import Backfilled, RowDifferences
 from lakelog.model.targets import CURRENT, HISTORY, Target
@@ -34,9 +37,11 @@ from lakelog.model.topic_properties import SKIPPED_INPUT, TAKEOVER
 from lakelog.publishing import ownership, target
 from lakelog.sources import loaded_with
 from lakelog.sources.append import try_record
+from lakelog.sources.files.directory import DirectorySource
 from lakelog.storage import moving
 
 MAY_RETURN = "INPUT_MAY_RETURN"
+ORDER_UNKNOWN = "ORDER_UNKNOWN"
 
 
 class Rebuild(Successor):
@@ -59,6 +64,7 @@ class Rebuild(Successor):
             live_ends=list(self._new.read_end().ends().values()),
             definition=staging.digest_section(self.declared, self.sources),
             has_same_keys=self._has_same_keys,
+            settings=dict(self._new.settings),
         )
         return Switch(switch_id, self.live.uuid, self._new.uuid, is_undo=False, version=self.audited, earlier=earlier)
 
@@ -81,7 +87,7 @@ class Rebuild(Successor):
             new = self._create(definition, staging.claim_orphans(lake, orphans))
             staging.confirm_staged(lake, self.name, new, basis)
         self._new = new
-        self.load(new)
+        self.load(new, self.sources)
         self.merge(new)
         self.audit(new)
         return Backfilled(self.name, self.options.dry_run, differences=self.compare(new, find_orphan(CURRENT)))
@@ -104,20 +110,24 @@ class Rebuild(Successor):
             return Handover(lost, state, new, gaps=lost.gaps, where=changes.where)
 
         basis = self._describe_basis(live, lost, definition, keeps=keeps)
-        kept = 0
-        new = staging.find_staged(self.lake, self.name, basis)
-        if new is None:
+
+        def start() -> TopicContext:
             inherited = staging.inherit_properties(live, self.sources, is_readable=state is not None)
-            inherited |= lost.build_properties()
-            new = self._create(definition, inherited)
+            new = self._create(definition, inherited | lost.build_properties())
             if keeps:
                 open_handover(new).copy_leading()
                 self._record_missing_files(new, lost)
             staging.confirm_staged(self.lake, self.name, new, basis)
+            return new
+
+        new = staging.find_staged(self.lake, self.name, basis)
+        if new is None or list_taken_back(new.log, lost):
+            new = start()
+        new = self._load_as_arrived(new, LoadOrder(lost), start)
         self._new = new
-        self.load(new)
         self._require_all_files(new, lost)
         self.merge(new)
+        kept = 0
         dropped = 0
         if state is not None:
             _, dropped = self.hand_over_latest(open_handover(new), new, lost, changes)
@@ -138,6 +148,30 @@ class Rebuild(Successor):
             return replace(result, repeated=True)
         return result
 
+    def _load_as_arrived(self, new: TopicContext, order: LoadOrder, start: Callable[[], TopicContext]) -> TopicContext:
+        """Load the sources so that the same input wins as in the live topic. That may take another ``start``."""
+        if order.retimed:
+            self.require_confirmed(
+                f"its files are ordered by modification time, and those of {format_names(order.retimed)} now give"
+                " another order than when they were loaded. Restore the files with their times, as cp -p does.",
+                name=ORDER_UNKNOWN,
+            )
+        if order.needs_steps:
+            self.load_in_steps(new, order)
+        else:
+            self.load(new, self.sources)
+            if shared_keys.has_misplaced(new.log, order.number_files()):
+                new = start()
+                self.load_in_steps(new, order)
+        for first, second in order.list_alternating():
+            if count := shared_keys.count_contested(new.log, first.identities, second.identities):
+                self.require_confirmed(
+                    f"{first} and {second} both change {format_count(count, 'key')}, and a backfill cannot repeat the"
+                    " turns that they took. Declare an order_by that decides, or list last the source that is to win.",
+                    name=ORDER_UNKNOWN,
+                )
+        return new
+
     def _read_live(self, live: TopicContext) -> TopicState | None:
         """Pin the live topic. Return None if it is damaged, and the user gives up what only it has."""
         try:
@@ -157,6 +191,8 @@ class Rebuild(Successor):
     def _review(self, live: TopicContext, lost: LostInput, planned: TopicLog, *, keeps: bool) -> None:
         """Make the checks that need no loaded rows."""
         staging.require_publishable(planned, live)
+        if self.options.lost_rows is None:
+            self._require_none_left_out(lost)
         if returning := lost.describe_returning():
             self.require_confirmed(returning, name=MAY_RETURN)
         lineage = erased_keys.list_lineage(live.log, live.properties)
@@ -191,6 +227,25 @@ class Rebuild(Successor):
             entries = snapshot_registry.filter_visible(snapshot_registry.read_entries(live.spark, live.root, live.uuid))
             if names := [entry.name or entry.id.text for entry in entries if entry.copy is None]:
                 self.warn(f"This catalog cannot rename tables, so an undo will lack {format_names(names)}.")
+
+    def _require_none_left_out(self, lost: LostInput) -> None:
+        """Stop if the section now leaves out a loaded file. Its rows would be kept like those of an archived one."""
+        names = []
+        for source, remainder in lost.remainders:
+            if isinstance(source, DirectorySource) and not remainder.has_all_rows:
+                missing = [entry.name for entry in lost.list_missing_entries(source) if not entry.is_empty]
+                names += [name for name in missing if source.excludes(name) or not source.takes(name)]
+        if names:
+            revert = spell_command("revert", self.name, *names[:MAX_NAMES])
+            raise Refused(
+                f"{self.name} has rows from {format_count(len(names), 'file')} that its section now leaves out:"
+                f" {format_names(names)}.",
+                effect=UNCHANGED,
+                fix=f"To remove those rows, run `{revert}`, and then {self.spell_repeat()}. To keep them, run"
+                f" {self.spell_repeat(lost_rows=KEEP)}.",
+                name=INPUT_LOST,
+                files=names,
+            )
 
     def _build_history_review(self) -> lost_periods.Review:
         return lost_periods.Review(self.name, self.warn, self.options.confirm, self.options.dry_run)
@@ -246,9 +301,14 @@ class Rebuild(Successor):
         self, live: TopicContext, new: TopicContext, changes: MappingChanges, differences: RowDifferences
     ) -> None:
         """Notice a mapping that spells keys differently: their rows leave the table and enter it again."""
-        is_respelled = bool(changes.reasons and differences.added and differences.removed)
+        # If only erased keys get another spelling, none leaves.
+        is_recomputed = not changes.columns.isdisjoint(map(str.lower, flatten_type("key", live.types.key)))
+        is_respelled = bool(changes.reasons and differences.added and (differences.removed or is_recomputed))
         self._has_same_keys = live.types.key == new.types.key and not is_respelled
         if is_respelled and erased_keys.count_erased(live.log, live.properties):
+            if not self.options.confirm:
+                # It may have their rows.
+                side_topics.discard(self.lake.table, self.name, staged=True)
             self.require_confirmed(
                 f"the new mapping removes {format_count(differences.removed, 'key')} and adds {differences.added:,}. If"
                 " it spells keys differently, the topic's erased keys are not recognized, and their rows return. Remove"

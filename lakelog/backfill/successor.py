@@ -15,12 +15,14 @@ from lakelog.api.operations.publishing import require_audit
 from lakelog.api.operations.topics.side_topics import Switch
 from lakelog.backfill.differences import compare_rows
 from lakelog.backfill.handover import Handover, Pending
+from lakelog.backfill.load_order import FEW_STEPS, LoadOrder
 from lakelog.backfill.lost_input import LostInput, format_names
 from lakelog.backfill.mapping_changes import MappingChanges
 from lakelog.backfill.switch import change_properties, open_context
 from lakelog.errors import NOTHING_WRITTEN, InvalidRequest, LakelogError, Refused, extend_message, join_sentences
 from lakelog.ingest.inputs.tabular import flatten_type
 from lakelog.latest.erasure import erased
+from lakelog.log import ledger
 from lakelog.metadata.tail import LogEnd
 from lakelog.model import acceptance
 from lakelog.model.declarations import TopicDeclaration
@@ -135,14 +137,29 @@ class Successor(ABC):
             name=name,
         )
 
-    def load(self, new: TopicContext) -> None:
-        """Append what the sources have. A hazard that was accepted for the live topic is accepted here too."""
+    def load_in_steps(self, new: TopicContext, order: LoadOrder) -> None:
+        """Append what the sources have, in the order in which the live topic got it."""
+        loaded = {}
+        for source in order.sources if len(order.steps) > 1 else ():
+            entries = ledger.read_entries(new.log, *source.identities)
+            loaded[source.identity] = {name for name, entry in entries.items() if not entry.reverted}
+        early = order.list_early_loads(lambda source, name: name in loaded[source.identity])
+        if len(early) > FEW_STEPS:
+            self.warn(
+                f"Its files did not arrive in the order of their names, so they load in {len(early) + 1:,} steps."
+            )
+        for sources in early:
+            self.load(new, sources)
+        self.load(new, self.sources)
+
+    def load(self, new: TopicContext, sources: Sequence[Source]) -> None:
+        """Append what some sources have. A hazard that was accepted for the live topic is accepted here too."""
         if self.live is not None:
             accepted = acceptance.add_ids(ACCEPTED.read(new.properties), ACCEPTED.read(self.live.properties))
             if set(accepted) != set(ACCEPTED.read(new.properties)):
                 change_properties(new, {ACCEPTED: " ".join(accepted)})
         with self._explain_stop():
-            results = append_from(self.lake.open_topic(new.name), self.sources)
+            results = append_from(self.lake.open_topic(new.name), sources)
         new.refresh()
         for batch in (batch for taken in results for batch in taken.batches):
             for text in format_warnings(batch.warnings):

@@ -36,6 +36,7 @@ from lakelog.model.side_topics import EARLIER_SUFFIX, STAGED_SUFFIX
 from lakelog.model.targets import TARGETS
 from lakelog.model.topic_properties import ACCEPTED_ROOTS, BELONGS_TO, PAUSED
 from lakelog.publishing import ownership, target
+from lakelog.sources import loaded_with
 from lakelog.storage import commit_cache, moving, table_properties
 
 # The properties that belong to the topic's name, and so stay with it in both directions.
@@ -85,7 +86,7 @@ def finish(lake: LakeContext, name: str, plan: Switch) -> Published | None:
         topics = {name: plan.incoming}
         if plan.outgoing is not None:
             outgoing = open_context(lake, parking)
-            _hand_over_name(outgoing, open_context(lake, name))
+            _hand_over_name(outgoing, open_context(lake, name), is_undo=plan.is_undo)
             change_properties(outgoing, {BELONGS_TO: name})
             topics[parking] = plan.outgoing
         side_topics.store_state(lake.table, name, BackfillState(earlier=plan.earlier, switch=plan), topics)
@@ -148,10 +149,11 @@ def _move_topic(lake: LakeContext, old: str, new: str, *, owner: str, move_id: s
     snapshot_registry.update(spark, lake.root, *renamed, when="true", columns=("topic",))
 
 
-def _hand_over_name(outgoing: TopicContext, incoming: TopicContext) -> None:
-    """Give the incoming topic the pause and the published tables."""
+def _hand_over_name(outgoing: TopicContext, incoming: TopicContext, *, is_undo: bool) -> None:
+    """Give the incoming topic the pause and the published tables, and tell it which mappings it replaces."""
     wanted: dict[str, str | None] = {name: outgoing.properties.get(name) for name in NAME_PROPERTIES}
     wanted |= ownership.build_succession(outgoing.log, {})
+    wanted |= loaded_with.record_replaced(outgoing.properties, incoming.properties, is_undo=is_undo)
     change_properties(incoming, wanted)
 
 

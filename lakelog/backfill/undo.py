@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from dataclasses import replace
 from typing import TYPE_CHECKING
 
 from lakelog.api.binding.context import TopicContext
@@ -10,12 +11,14 @@ from lakelog.api.operations.topics import side_topics
 from lakelog.api.operations.topics.side_topics import Earlier, Switch
 from lakelog.backfill import staging
 from lakelog.backfill.handover import Handover
+from lakelog.backfill.load_order import LoadOrder
 from lakelog.backfill.lost_input import LostInput, format_names
 from lakelog.backfill.lost_rows import Gap, join_adjacent, list_file_spans
 from lakelog.backfill.mapping_changes import find_changes
+from lakelog.backfill.previewed_files import list_taken_back
 from lakelog.backfill.successor import UNCHANGED, Successor
 from lakelog.backfill.switch import change_properties
-from lakelog.errors import NOTHING_WRITTEN, NotFound, Refused
+from lakelog.errors import NOTHING_WRITTEN, InvalidConfig, NotFound, Refused, extend_message
 from lakelog.ingest.inputs.tabular import flatten_type
 from lakelog.latest.erasure import erased, erased_keys
 from lakelog.latest.erasure.erased_inputs import read_positions
@@ -24,12 +27,13 @@ from lakelog.log import reverted_input
 from lakelog.log.loads import Appends
 from lakelog.metadata import snapshot_registry
 from lakelog.model import config
+from lakelog.model.config import UNPUBLISHED_COLUMNS
 from lakelog.model.declared_types import format_declaration
 from lakelog.model.loads import SHORT_ID_LENGTH, Load
 from lakelog.model.ordering import OrderingRule
 from lakelog.model.results.backfills import Backfilled
-from lakelog.model.toml_text import format_value
-from lakelog.model.topic_properties import ANCESTORS, PAUSED, RENAMED_KEYS
+from lakelog.model.toml_text import format_key, format_value
+from lakelog.model.topic_properties import ANCESTORS, PAUSED, PREFIX, RENAMED_KEYS
 from lakelog.sources import loaded_with
 from lakelog.storage import frames
 
@@ -57,6 +61,7 @@ class Undo(Successor):
         state = read_topic_state(live.log, live.prepare_operation(dry_run=self.options.dry_run))
         self.end = state.end
         self.require_released(live)
+        self._pass_on_settings(live, earlier, record)
         staging.require_publishable(
             staging.Definition(earlier.types, earlier.partitions, earlier.settings, {}).plan_log(self.lake, self.name),
             live,
@@ -73,8 +78,11 @@ class Undo(Successor):
             )
         self._pass_on(live, earlier, lost)
         self._repeat_reverts(earlier, lost, record)
+        if names := list_taken_back(earlier.log, lost, record.ends):
+            revert_inputs(earlier, names, dry_run=False, reload=False)
+            earlier.refresh()
         if not set_back:
-            self.load(earlier)
+            self._load_new_input(earlier, LoadOrder(lost))
         self.merge(earlier)
         changes = find_changes(live, self.sources)
         if set_back:
@@ -94,7 +102,7 @@ class Undo(Successor):
             differences=self.compare(earlier),
             kept=kept,
             dropped=dropped,
-            set_back=set_back,
+            set_back=[*set_back, *self._list_settings(earlier)],
         )
 
     def plan_switch(self, switch_id: str) -> Switch:
@@ -127,6 +135,42 @@ class Undo(Successor):
             else:
                 lines.append(f"{change.option} = {format_value(change.before)} on {change.source}")
         return lines
+
+    def _list_settings(self, earlier: TopicContext) -> list[str]:
+        """List the earlier topic's settings, other than its order, for which the section has another value."""
+        declared = config.parse(self.declared.settings)
+        wanted = config.TopicConfig({**earlier.settings, **declared}, earlier.lake_defaults())
+        lines = []
+        for name in declared:
+            stored = earlier.config.text(name)
+            if name not in (*staging.ORDERING, UNPUBLISHED_COLUMNS) and wanted.text(name) != stored:
+                lines.append(f"{format_key(name)} = {format_value(stored)} in its settings")
+        return lines
+
+    def _pass_on_settings(self, live: TopicContext, earlier: TopicContext, record: Earlier) -> None:
+        """Repeat the changes of settings since the switch. A column that the section hides stays hidden."""
+        current = dict(live.settings)
+        names = [name for name in record.settings | current if record.settings.get(name) != current.get(name)]
+        wanted = {name: current.get(name) for name in names if name not in staging.ORDERING}
+        if hidden := config.parse(self.declared.settings).get(UNPUBLISHED_COLUMNS):
+            wanted[UNPUBLISHED_COLUMNS] = hidden
+        try:
+            _, changes = config.apply_changes(earlier.settings, wanted, earlier.lake_defaults())
+        except InvalidConfig as error:
+            extend_message(error, before=f"{self.name}: the earlier topic cannot take a later setting:")
+            raise
+        change_properties(earlier, {PREFIX + name: text for name, text in changes.items()})
+        if names:
+            state = side_topics.read_state(self.lake.table, self.name)
+            state = replace(state, earlier=replace(record, settings=current))
+            side_topics.store_state(self.lake.table, self.name, state)
+
+    def _load_new_input(self, earlier: TopicContext, order: LoadOrder) -> None:
+        """Load the input since the switch. Many steps are not worth it where they could only decide ties."""
+        if order.needs_steps or not earlier.rule.versioned:
+            self.load_in_steps(earlier, order)
+        else:
+            self.load(earlier, self.sources)
 
     def _list_last_changes(self, earlier: TopicContext) -> list[loaded_with.LoadChange]:
         return loaded_with.list_changes(earlier, self.sources, only_last=True)

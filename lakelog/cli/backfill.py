@@ -28,15 +28,16 @@ def backfill(call: CommandContext, topic: TopicArgument, *, flags: BackfillFlags
     """
     settings = call.settings()
     lake = call.lake(writing=True, sources=settings.sources.get(topic, ()))
-    report = BackfillReport(call)
+    report = BackfillReport(call, flags)
     report.finish(flags.backfill(lake, settings, topic, before_switch=report.confirm))
 
 
 class BackfillReport:
     """Prints the differences once: before the question in a terminal, and otherwise with the result."""
 
-    def __init__(self, call: CommandContext) -> None:
+    def __init__(self, call: CommandContext, flags: BackfillFlags | None = None) -> None:
         self._call = call
+        self._flags = flags or BackfillFlags()
         self._is_previewed = False
 
     def confirm(self, preview: Backfilled) -> None:
@@ -54,7 +55,7 @@ class BackfillReport:
         """Print the result as text."""
         if not self._is_previewed:
             _print_preview(result)
-        for line in _describe_outcome(result):
+        for line in _describe_outcome(result, self._flags):
             output.print_line(line)
 
 
@@ -86,11 +87,12 @@ def _describe_differences(topic: str, differences: RowDifferences) -> list[str]:
     return lines
 
 
-def _describe_outcome(result: Backfilled) -> list[str]:
+def _describe_outcome(result: Backfilled, flags: BackfillFlags) -> list[str]:
     if result.repeated:
         return ["The last backfill has done this already, so nothing was switched."]
     if result.dry_run:
-        switch = cli_hint("backfill", result.topic, undo=result.is_undo or None)
+        choices = {"lost_rows": flags.lost_rows, "confirm": flags.confirm or None}
+        switch = cli_hint("backfill", result.topic, undo=result.is_undo or None, **choices)
         lines = [f"Nothing was switched. {switch} continues from here."]
     elif result.is_undo:
         lines = [f"{result.topic} is the topic from before the backfill again."]

@@ -3,6 +3,9 @@
 An edit applies from the next load, so earlier rows keep the old result until a backfill. A definition is recorded
 before it is used, together with where the source stood. It counts only once the source has moved on, so a mistake that
 never loaded a row leaves no trace.
+
+A backfill or its undo also records the definitions that it has replaced. An outdated checkout could otherwise load new
+input with one of them, such as the mapping from before a hash.
 """
 
 from __future__ import annotations
@@ -10,12 +13,14 @@ from __future__ import annotations
 import hashlib
 import json
 import re
-from collections.abc import Mapping, Sequence
+from collections.abc import Iterable, Mapping, Sequence
 from typing import TYPE_CHECKING, Any, NamedTuple, TypedDict
 
+from lakelog.errors import NOTHING_WRITTEN, InvalidConfig
 from lakelog.ingest.transforms.code_digest import digest_code
 from lakelog.log import ledger
 from lakelog.metadata.tail import read_log_end
+from lakelog.model.hints import command_hint
 from lakelog.model.sql_tokens import STRING, Edit, apply_edits, tokenize
 from lakelog.model.toml_text import format_value
 from lakelog.model.topic_properties import LOADED_WITH
@@ -27,6 +32,8 @@ if TYPE_CHECKING:
 
 # Stands for the digest of a transform's code and arguments among a source's options.
 CODE = "code"
+# The part of the record that has, by source, the options that a backfill or its undo has replaced.
+REPLACED = "replaced"
 # Further definitions of a source would not change any verdict. The oldest is always kept.
 MAX_DEFINITIONS = 5
 # A text in the call of such a function may be a salt or a key.
@@ -82,14 +89,20 @@ def start_record(sources: Sequence[Source]) -> dict[str, str]:
 
 
 def extend_record(context: TopicContext, sources: Sequence[Source]) -> dict[str, str]:
-    """Return the property to store before these sources load. It is empty, and costs nothing, if none has changed."""
+    """Return the property to store before these sources load. It is empty, and costs nothing, if none has changed.
+
+    Raises:
+        InvalidConfig: A source has a definition that a backfill or its undo has replaced.
+    """
     record = LOADED_WITH.read(context.properties, context.name)
     definitions: dict[str, list[_Definition]] = record.get("sources", {})
     changed = {}
     for source in sources:
         options = describe_options(source)
         known = definitions.get(source.identity)
-        if _compare(source.identity, known[-1]["options"] if known else {}, options):
+        if differences := _compare(str(source), known[-1]["options"] if known else {}, options):
+            if _is_among(options, record.get(REPLACED, {}).get(source.identity, ())):
+                raise _build_replaced_error(context.name, differences)
             changed[source.identity] = (source, options)
     if not changed:
         return {}
@@ -102,7 +115,55 @@ def extend_record(context: TopicContext, sources: Sequence[Source]) -> dict[str,
             used = [_Definition(options={}, position="", size=0)]
         del used[1 : -(MAX_DEFINITIONS - 2)]
         definitions[identity] = [*used, _Definition(options=options, position=position, size=size)]
-    return {LOADED_WITH: json.dumps({"is_complete": is_complete, "sources": definitions})}
+    return {LOADED_WITH: json.dumps({**record, "is_complete": is_complete, "sources": definitions})}
+
+
+def record_replaced(outgoing: Mapping[str, str], incoming: Mapping[str, str], *, is_undo: bool) -> dict[str, str]:
+    """Return the property for a topic that takes another's place, given the properties of both."""
+    old = LOADED_WITH.read(outgoing)
+    record = LOADED_WITH.read(incoming)
+    # What the undone topic had replaced is right again.
+    inherited = (record if is_undo else old).get(REPLACED, {})
+    replaced = {}
+    for identity in sorted({*old.get("sources", ()), *record.get("sources", ()), *inherited}):
+        own = _list_options(record, identity)
+        earlier: list[dict[str, Any]] = []
+        for options in (*inherited.get(identity, ()), *_list_options(old, identity)):
+            if not _is_among(options, [own[-1], *earlier]):
+                earlier.append(options)
+        if earlier and (identity in record.get("sources", ()) or record.get("is_complete")):
+            del earlier[1 : -(MAX_DEFINITIONS - 1)]
+            replaced[identity] = earlier
+    return {LOADED_WITH: json.dumps({**record, REPLACED: replaced})} if replaced else {}
+
+
+def allow_replaced(context: TopicContext, sources: Sequence[Source]) -> dict[str, str]:
+    """Return the property with which these sources may load again, or nothing if they may already."""
+    record = LOADED_WITH.read(context.properties, context.name)
+    replaced = dict(record.get(REPLACED, {}))
+    for source in (source for source in sources if source.identity in replaced):
+        current = [describe_options(source)]
+        replaced[source.identity] = [item for item in replaced[source.identity] if not _is_among(item, current)]
+    return {} if replaced == record.get(REPLACED, {}) else {LOADED_WITH: json.dumps({**record, REPLACED: replaced})}
+
+
+def _list_options(record: Mapping[str, Any], identity: str) -> list[dict[str, Any]]:
+    return [definition["options"] for definition in record.get("sources", {}).get(identity, ())] or [{}]
+
+
+def _is_among(options: Mapping[str, Any], others: Iterable[Mapping[str, Any]]) -> bool:
+    return any(not _compare("", other, options) for other in others)
+
+
+def _build_replaced_error(topic: str, differences: Sequence[LoadChange]) -> InvalidConfig:
+    return InvalidConfig(
+        f"{topic} would load with a mapping or a transform that a backfill or its undo has replaced:"
+        f" {'; '.join(item.describe() for item in differences)}.",
+        effect=NOTHING_WRITTEN,
+        fix="Deploy the section that the topic was built with. To load new input this way regardless, run"
+        f" {command_hint('lake.apply(config)', 'apply', topic)}.",
+        setting=f"topics.{topic}.sources",
+    )
 
 
 def is_recorded(properties: Mapping[str, str]) -> bool:

@@ -47,6 +47,7 @@ class Earlier:
         live_ends: The log end of its successor at the switch.
         definition: A digest of the section that the successor was built from.
         has_same_keys: A key of the successor means the same row in it, so an erasure can find that row.
+        settings: The successor's settings at the switch, or when an undo last passed their changes on.
     """
 
     switched_ms: int
@@ -54,6 +55,7 @@ class Earlier:
     live_ends: list[int]
     definition: str
     has_same_keys: bool
+    settings: dict[str, str]
 
 
 @dataclass(frozen=True)
