@@ -38,7 +38,7 @@ ROW_TYPE = LEDGER_ROW_TYPE
 DUMP = "dump"
 CORRECTION = "correction"
 # The fields of an entry that are stored only if they are set.
-OPTIONAL_FIELDS = ("revision", "unpacked", "dump", "skipped", "settings", "is_empty", "has_final_break")
+OPTIONAL_FIELDS = ("revision", "unpacked", "dump", "skipped", "settings", "is_empty")
 
 
 class _CacheKey(NamedTuple):
@@ -102,7 +102,7 @@ class LedgerEntry:
         skipped: Why the file was not loaded, if it is a copy or was set aside.
         settings: For a file that was set aside, a digest of the settings under which it failed.
         is_empty: None of its records were appended.
-        has_final_break: Its content is known to end with a line break.
+        has_final_break: Its content ends with a line break. None unless it is a file that was loaded in format 3.
         earlier: The entries that it has replaced under its name, oldest first.
     """
 
@@ -121,7 +121,7 @@ class LedgerEntry:
     reload: bool = False
     unplaced: bool = False
     is_empty: bool = field(default=False, compare=False)
-    has_final_break: bool = field(default=False, compare=False)
+    has_final_break: bool | None = field(default=None, compare=False)
     earlier: tuple[LedgerEntry, ...] = field(default=(), compare=False, repr=False)
 
     @property
@@ -261,6 +261,7 @@ class SourceToken(Token):
                 "more": dict(entry.more or {}),
                 **({"compared": self.compared} if self.compared else {}),
                 **{name: getattr(entry, name) for name in OPTIONAL_FIELDS if getattr(entry, name)},
+                **({} if entry.has_final_break is None else {"has_final_break": entry.has_final_break}),
                 **({"before": self.placement.later[0]} if self.placement and self.placement.is_certain else {}),
                 **encode_result(offsets, records),
             }
@@ -357,7 +358,7 @@ def _parse_entry(content: Mapping[str, Any], appended_ms: int) -> LedgerEntry:
         reload=content.get("reload", False),
         unplaced=content.get("unplaced", False),
         is_empty=content.get("is_empty", content.get("records") == 0),
-        has_final_break=content.get("has_final_break", False),
+        has_final_break=content.get("has_final_break"),
     )
 
 

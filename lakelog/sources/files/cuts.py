@@ -5,6 +5,7 @@ The row itself is valid. The only sign is that the file lacks the final line bre
 
 from __future__ import annotations
 
+from collections import deque
 from collections.abc import Iterator, Mapping, Sequence
 from typing import NamedTuple
 
@@ -16,6 +17,9 @@ from lakelog.sources.files.listing import File, ends_line
 from lakelog.sources.files.name_order import get_series, strip_codec
 from lakelog.sources.files.plan import Load
 from lakelog.sources.files.settings import DirectorySettings
+
+# This many files show a sender's habit. One alone may have no rows, or have got its line break from a text editor.
+HABIT_FILES = 3
 
 
 class Cut(NamedTuple):
@@ -40,11 +44,11 @@ class Cut(NamedTuple):
 
 class _Ending(NamedTuple):
     name: str
-    has_final_break: bool
+    has_final_break: bool | None
 
 
 class LineEndings:
-    """Knows how the last CSV file of each series of names has ended, because a folder can have several senders."""
+    """Knows how the last CSV files of each series of names have ended, because a folder can have several senders."""
 
     def __init__(
         self, source: DirectorySettings, entries: Mapping[str, LedgerEntry], loaded: Sequence[File], contents: Contents
@@ -53,7 +57,7 @@ class LineEndings:
         self._source = source
         self._contents = contents
         self._loaded = {file.name: file for file in loaded}
-        self._last: dict[str | None, _Ending] = {}
+        self._last: dict[str | None, deque[_Ending]] = {}
         revisions = [item for entry in entries.values() for item in (*entry.earlier, entry)]
         for entry in sorted(revisions, key=lambda entry: (entry.taken_ms, entry.modified)):
             if self._is_csv(entry.name) and not (entry.skipped or entry.reverted):
@@ -76,7 +80,6 @@ class LineEndings:
 
     def remember(self, file: File) -> None:
         """Take a file's ending as the sender's habit from now on."""
-        self._loaded.pop(file.name, None)
         self._add(_Ending(file.name, self._contents.has_final_break(file)))
 
     def _find_cut(self, load: Load) -> Cut | None:
@@ -85,22 +88,32 @@ class LineEndings:
             return None
         files = [file for file in load.delivery.files if self._is_csv(file.name)]
         for file in files:
-            last = self._last.get(get_series(file.name)) or self._last.get(None)
-            if last and not self._contents.has_final_break(file) and self._had_final_break(last):
-                return Cut(file, last.name)
+            endings = self._last.get(get_series(file.name)) or self._last.get(None)
+            if endings and not self._contents.has_final_break(file) and self._is_break_usual(endings):
+                return Cut(file, endings[-1].name)
         for file in files:
             self.remember(file)
         return None
 
-    def _had_final_break(self, ending: _Ending) -> bool:
+    def _is_break_usual(self, endings: Sequence[_Ending]) -> bool:
+        """Return whether the last file had a final line break, and at least as many files had one as lacked it."""
+        if not self._had_final_break(endings[-1]):
+            return False
+        answers = [self._had_final_break(ending) for ending in endings]
+        return answers.count(True) >= answers.count(False)
+
+    def _had_final_break(self, ending: _Ending) -> bool | None:
+        if ending.has_final_break is not None:
+            return ending.has_final_break
         # An entry from before format 3 does not say.
         file = self._loaded.get(ending.name)
-        can_tell = file is not None and self._source.is_plain_csv(file.name)
-        return ending.has_final_break or bool(file and can_tell and ends_line(file, file.size))
+        if file is None or not self._source.is_plain_csv(file.name):
+            return None
+        return ends_line(file, file.size)
 
     def _add(self, ending: _Ending) -> None:
-        self._last[get_series(ending.name)] = ending
-        self._last[None] = ending
+        for series in (get_series(ending.name), None):
+            self._last.setdefault(series, deque(maxlen=HABIT_FILES)).append(ending)
 
     def _is_csv(self, name: str) -> bool:
         return not self._source.decode and self._source.is_plain_csv(strip_codec(name))

@@ -21,8 +21,11 @@ from lakelog.sources.files.listing import File, list_linked_files, list_nested_f
 from lakelog.sources.files.name_order import NameOrder, get_series, get_stem, strip_codec
 from lakelog.sources.files.settings import DirectorySettings
 
-# Before a source has had any file, only the name of a folder tells that it is an archive.
-ARCHIVE = re.compile(r"archiv|backup|done|error|failed|history|loaded|\bold\b|processed|rejected", re.IGNORECASE)
+# The names of folders in which people put files aside.
+ARCHIVE = re.compile(
+    r"archiv|backup|\bbad\b|done|error|failed|history|invalid|loaded|\bold\b|processed|quarantin|rejected",
+    re.IGNORECASE,
+)
 
 
 def list_candidates(source: DirectorySettings) -> list[File]:
@@ -59,6 +62,7 @@ def select_stray(
     data = {entry.name: entry.modified for entry in history if not entry.skipped}
     data |= {file.name: file.modified for file in new}
     if not data:
+        # Before a source has had any file, only the name of a folder tells that it is an archive.
         files = [file for file in nested if _get_extension(file.name) in FORMATS and file.name not in entries]
         return [file for file in files if not ARCHIVE.search(posixpath.dirname(file.name))]
     kinds = set(map(_get_kind, data))
@@ -118,7 +122,11 @@ class _KnownFiles:
         if file.size in self._sizes.get(strip_codec(file.name), ()):
             return True
         is_unique = any(map(str.isdigit, get_stem(base))) and base not in self._reused
-        return is_unique and base in self._sizes and (bool(get_codec(file.name)) or file.size in self._sizes[base])
+        if not (is_unique and base in self._sizes):
+            return False
+        # A bad file that was put aside differs from the correction that has taken its name.
+        is_put_aside = ARCHIVE.search(posixpath.dirname(file.name))
+        return bool(is_put_aside or get_codec(file.name)) or file.size in self._sizes[base]
 
     def has_content(self, file: File) -> bool:
         """Return whether a file is a copy of a known one, compressed or not."""

@@ -33,7 +33,7 @@ from lakelog.sources.files.settings import DirectorySettings
 from lakelog.storage import tables
 from lakelog.storage.local_tables import can_skip_spark
 
-# Of a backlog, the last files are examined, and the largest. An earlier dump only has the same answer sooner.
+# Of a backlog, the last files are examined, and the largest. A key that an earlier dump has lost shows in those too.
 EXAMINED_FILES = 3
 # A file that repeats fewer keys than this is too small to tell, unless it has overwritten the last one.
 MIN_SHARED = 4
@@ -62,9 +62,13 @@ def mark_suspects(topic: TopicContext, source: DirectorySettings, loads: Sequenc
     sampler = _Sampler(topic, source, past)
     files = [load.delivery.files[0] for load in loads]
     largest = max(range(len(files)), key=lambda index: files[index].size)
-    for index in {largest, *range(len(files))[-EXAMINED_FILES:]}:
+    examined = {largest, *range(len(files))[-EXAMINED_FILES:]}
+    for index in examined:
         load = loads[index]
-        if not (load.placement or load.is_correction) and sampler.is_suspect(load, files[:index]):
+        if load.placement or load.is_correction:
+            continue
+        follows_examined = index - 1 in examined if index else sampler.is_last_examined
+        if sampler.is_suspect(load, files[:index], follows_examined=follows_examined):
             marked[index] = replace(load, may_be_dump=True)
     return marked
 
@@ -86,6 +90,11 @@ def may_lack_keys(earlier: KeySample, later: KeySample, *, is_all: bool, min_sha
     return not only_grows
 
 
+def _is_whole(size: int, sizes: Sequence[int]) -> bool:
+    """Return whether a file is about as large as the largest, and so may have every key."""
+    return size >= 0.9 * max(sizes)
+
+
 class _Sampler:
     """Compares a file with the one before it, or with the topic if that one is gone."""
 
@@ -100,14 +109,24 @@ class _Sampler:
         self._samples: dict[File, KeySample] = {}
         self._keys = list_names("key", topic.types.key)
 
-    def is_suspect(self, load: Load, before: Sequence[File]) -> bool:
-        """Return whether a file may be a dump that lacks keys. ``before`` are the files that this run loads first."""
+    @property
+    def is_last_examined(self) -> bool:
+        """Whether the last loaded file was examined. No release before format 3 did that, or noted a line break."""
+        return not self._entries or self._entries[-1].has_final_break is not None
+
+    def is_suspect(self, load: Load, before: Sequence[File], *, follows_examined: bool) -> bool:
+        """Return whether a file may be a dump that lacks keys.
+
+        Args:
+            before: The files that this run loads first.
+            follows_examined: The file before it was examined too. Otherwise that one may lack live keys already.
+        """
         file = load.delivery.files[0]
         sizes = [entry.size for entry in self._entries] + [other.size for other in before]
         # A dump has nearly every key, and so is hardly smaller than any earlier file. Compression would hide that.
         if not sizes or self._measure(file) < max(sizes) / 2:
             return False
-        if any(entry.size == file.size and entry.content == self._contents.hash(file) for entry in self._entries):
+        if self._is_resent(file, sizes):
             return False
         later = self._sample_file(file)
         min_shared = 2 if load.is_first_reuse else MIN_SHARED
@@ -116,7 +135,8 @@ class _Sampler:
         previous = before[-1] if before else self._present.get(self._entries[-1].name)
         if previous is not None and (earlier := self._sample_file(previous)).keys:
             min_shared = min(min_shared, len(earlier.keys)) if previous.size < file.size / 2 else min_shared
-            return may_lack_keys(earlier, later, is_all=previous.size >= 0.9 * max(sizes), min_shared=min_shared)
+            is_all = follows_examined and _is_whole(previous.size, sizes)
+            return may_lack_keys(earlier, later, is_all=is_all, min_shared=min_shared)
         if self._source.transform or len(self._source.mapping.trace_columns(dict.fromkeys(self._keys))) < len(
             self._keys
         ):
@@ -125,6 +145,11 @@ class _Sampler:
         with contextlib.suppress(*UNREADABLE):
             return may_lack_keys(_sample_topic(self._topic), later, is_all=True, min_shared=min_shared)
         return False
+
+    def _is_resent(self, file: File, sizes: Sequence[int]) -> bool:
+        """Return whether a file repeats a loaded one. After another dump, it shows a table that has changed back."""
+        originals = self._entries[-1:] if _is_whole(sizes[-1], sizes) else self._entries
+        return any(entry.size == file.size and entry.content == self._contents.hash(file) for entry in originals)
 
     def _measure(self, file: File) -> int:
         unpacked = self._contents.hash_unpacked(file)

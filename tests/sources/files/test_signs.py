@@ -4,18 +4,23 @@ import gzip
 import os
 from dataclasses import replace
 from pathlib import Path
+from types import SimpleNamespace
 
 import pytest
+from pyspark.sql.types import IntegerType, StructField, StructType
 
 from lakelog.checks.unsynced_dumps import Overlap, is_dump_with_deletes
 from lakelog.log.ledger import index_entries
+from lakelog.model.config import TopicConfig
+from lakelog.model.ordering import OrderingRule
+from lakelog.model.records import Types
 from lakelog.sources.files import subfolders
 from lakelog.sources.files.contents import Contents
 from lakelog.sources.files.cuts import LineEndings
 from lakelog.sources.files.deliveries import Delivery
 from lakelog.sources.files.directory import DirectorySource
 from lakelog.sources.files.plan import Load
-from lakelog.sources.files.suspected_dumps import KeySample, may_lack_keys
+from lakelog.sources.files.suspected_dumps import KeySample, Past, mark_suspects, may_lack_keys
 
 LOADED_AT = 1_766_000_000
 WHOLE = b"id,qty\n1,12500\n"
@@ -57,6 +62,8 @@ def find_cuts(source, entries):
         ({"d1.csv": CUT}, "d2.csv", CUT, False),
         ({"north1.csv": CUT, "south1.csv": WHOLE}, "north2.csv", CUT, False),
         ({}, "d1.csv", CUT, False),
+        ({"d1.csv": CUT, "d2.csv": CUT, "d3.csv": b"id,qty\n"}, "d4.csv", CUT, False),
+        ({"d1.csv": WHOLE, "d2.csv": CUT, "d3.csv": WHOLE}, "d4.csv", CUT, True),
     ],
 )
 def test_a_file_is_cut_if_it_lacks_the_line_break_of_its_predecessor(tmp_path, earlier, name, content, is_cut):
@@ -68,7 +75,7 @@ def test_a_file_is_cut_if_it_lacks_the_line_break_of_its_predecessor(tmp_path, e
 
 def test_a_ledger_of_format_2_learns_the_line_break_from_the_file(tmp_path):
     source = DirectorySource(str(tmp_path))
-    entries = {name: replace(entry, has_final_break=False) for name, entry in load(source, {"d1.csv": WHOLE}).items()}
+    entries = {name: replace(entry, has_final_break=None) for name, entry in load(source, {"d1.csv": WHOLE}).items()}
     write(tmp_path, "d2.csv", CUT)
     assert find_cuts(source, entries) == ["d2.csv"]
 
@@ -106,6 +113,45 @@ def test_only_a_likely_dump_is_compared_with_the_topic(keys, share, is_all, expe
     assert may_lack_keys(earlier, KeySample([(str(key),) for key in keys], share), is_all=is_all) is expected
 
 
+def build_topic(**settings):
+    types = Types(StructType([StructField("id", IntegerType())]), StructType([StructField("qty", IntegerType())]))
+    config = TopicConfig(settings)
+    return SimpleNamespace(config=config, types=types, rule=OrderingRule.from_config(config))
+
+
+def format_dump(keys, qty):
+    return "".join(["id,qty\n", *(f"{key},{qty}\n" for key in keys)]).encode()
+
+
+ALL_KEYS = range(10, 30)
+FEWER_KEYS = range(11, 30)
+
+
+@pytest.mark.parametrize(
+    ("loaded", "new", "is_upgraded", "expected"),
+    [
+        ([(ALL_KEYS, 1)], [(ALL_KEYS, 2), (ALL_KEYS, 3)], False, []),
+        ([(ALL_KEYS, 1)], [(FEWER_KEYS, day) for day in range(2, 7)], False, ["d2.csv", "d4.csv"]),
+        ([(ALL_KEYS, 1), (FEWER_KEYS, 2)], [(FEWER_KEYS, 3)], True, ["d3.csv"]),
+        ([(FEWER_KEYS, 1), (ALL_KEYS, 1)], [(FEWER_KEYS, 1)], False, ["d3.csv"]),
+        ([(FEWER_KEYS, 1), ([10], 1)], [(FEWER_KEYS, 1)], False, []),
+    ],
+    ids=["same keys", "lost early in a backlog", "lost before the upgrade", "changed back", "resent after changes"],
+)
+def test_a_dump_is_trusted_only_if_it_follows_an_examined_one(tmp_path, loaded, new, is_upgraded, expected):
+    source = DirectorySource(str(tmp_path))
+    entries = load(source, {f"d{day}.csv": format_dump(*dump) for day, dump in enumerate(loaded, 1)})
+    if is_upgraded:
+        entries = {name: replace(entry, has_final_break=None) for name, entry in entries.items()}
+    for day, dump in enumerate(new, len(loaded) + 1):
+        write(tmp_path, f"d{day}.csv", format_dump(*dump))
+    files = source.list_files()
+    loads = [Load(Delivery(file.name, [file])) for file in files if file.name not in entries]
+    past = Past(entries, [file for file in files if file.name in entries], Contents())
+    marked = mark_suspects(build_topic(), source, loads, past)
+    assert [item.delivery.name for item in marked if item.may_be_dump] == expected
+
+
 def find_stray(source, entries, withdrawn=()):
     nested = subfolders.list_candidates(source)
     stray = subfolders.select_stray(source, nested, [], entries, Contents(), lambda: withdrawn)
@@ -119,6 +165,8 @@ def find_stray(source, entries, withdrawn=()):
         ("a/b/2026-01-06.csv.gz", b"id\n2\n", 3600, True),
         ("archive/2026-01-05.csv", WHOLE, 0, False),
         ("archive/2026-01-05.csv.gz", WHOLE, 0, False),
+        ("bad/2026-01-05.csv", CUT, 0, False),
+        ("north/2026-01-05.csv", CUT, 0, True),
         ("archive/2025-12-01.csv", b"id\n2\n", 0, False),
         ("archive/2026-01-07.csv", b"id\n2\n", 0, False),
         ("notes/readme.csv", b"id\n2\n", 0, False),
