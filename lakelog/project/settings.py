@@ -397,7 +397,8 @@ def _parse_content(content: Mapping[str, Any], origin: _Origin, *, root: str | N
     validate_table(session, SESSION_TYPES, "session", file=origin)
     validate_table(content.get("defaults", {}), {"settings": dict}, "defaults", file=origin)
     declarations = _parse_declarations(origin, content)
-    published = PublishedTables(root, own_root, declarations, origin.folder)
+    is_root_variable = content.get("root", "").startswith(PREFIX)
+    published = PublishedTables(root, own_root, declarations, origin.folder, is_root_variable)
     sources = {}
     upstream = {}
     foreign = {}

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import itertools
 import os
 from collections.abc import Mapping
 from dataclasses import dataclass
@@ -12,7 +13,7 @@ from lakelog.errors import NOTHING_WRITTEN, InvalidConfig, InvalidRequest
 from lakelog.model.declarations import TopicDeclaration
 from lakelog.model.environment import PREFIX
 from lakelog.model.names import TableRef, check_topic_name, resolve_root
-from lakelog.model.targets import CURRENT
+from lakelog.model.targets import CURRENT, TARGETS, Target
 from lakelog.publishing import target
 from lakelog.sources.configured import SOURCE_TYPES
 from lakelog.sources.table.settings import DELETE
@@ -29,12 +30,14 @@ class PublishedTables:
         root: The root in use.
         own_root: The root that the file names, which a command may have overridden.
         folder: The base of the file's relative paths.
+        is_root_variable: The file takes its root from the environment, so no lake in the checkout is always its own.
     """
 
     root: str | None
     own_root: str | None
     topics: Mapping[str, TopicDeclaration]
     folder: Path
+    is_root_variable: bool = False
 
     def replace_topic(self, entry: Any, reader: str, where: str) -> Any:
         """Return an entry of the sources of the topic ``reader``, with a table in place of a topic that it names."""
@@ -79,31 +82,50 @@ class PublishedTables:
 
     def find_foreign(self, entries: list[Any], where: str) -> InvalidConfig | None:
         """Return the error for a source that spells out a topic's table in the file's lake, if another is in use."""
-        if not (self.root and self.own_root):
-            return None
-        for index, entry in enumerate(entries):
+        for index, entry in enumerate(entries if self.root else ()):
             written = entry.get(TABLE) if isinstance(entry, Mapping) and "jdbc" not in entry else None
             if not isinstance(written, str) or written.startswith(PREFIX):
                 continue
-            location = resolve_root(written, self.folder)
-            table = TableRef(path=location) if "/" in location else TableRef(name=tuple(location.split(".")))
-            for name in self.topics:
-                is_in_own_lake = target.is_same(table, locate_published(self.topics, name, self.own_root))
-                if is_in_own_lake and not target.is_same(table, locate_published(self.topics, name, self.root)):
-                    return InvalidConfig(
-                        f"{where}[{index}] reads {written}, which is {name} in the lake {self.own_root}, but the lake"
-                        f" in use is {self.root}.",
-                        effect=NOTHING_WRITTEN,
-                        fix=f'To read {name} of the lake in use, write {TOPIC} = "{name}" in place of {TABLE}. To read'
-                        f' the other lake, give its table as "{PREFIX}NAME".',
-                        setting=f"{where}[{index}].{TABLE}",
+            if found := self._find_other_lake(written):
+                name, lake, kind = found
+                fix = f'Give the table as "{PREFIX}NAME", so that each environment names its own.'
+                if kind == CURRENT:
+                    fix = (
+                        f'To read {name} of the lake in use, write {TOPIC} = "{name}" in place of {TABLE}. To read'
+                        f' the other lake, give its table as "{PREFIX}NAME".'
                     )
+                return InvalidConfig(
+                    f"{where}[{index}] reads {written}, which is {name} in the lake {lake}, but the lake in use is"
+                    f" {self.root}.",
+                    effect=NOTHING_WRITTEN,
+                    fix=fix,
+                    setting=f"{where}[{index}].{TABLE}",
+                )
+        return None
+
+    def _find_other_lake(self, written: str) -> tuple[str, str, Target] | None:
+        """Return the topic, the root and the kind of a table that depends on a root, unless that root is in use."""
+        location = resolve_root(written, self.folder)
+        table = TableRef(path=location) if "/" in location else TableRef(name=tuple(location.split(".")))
+        names = list(self.topics)
+        lake = self.own_root
+        if location != written.rstrip("/") and Path(location).name in (kind.directory for kind in TARGETS):
+            # A relative path leads to a lake in the checkout, which also has the topics that the file does not declare.
+            names.append(Path(location).parent.name)
+            if self.is_root_variable:
+                lake = str(Path(location).parent.parent)
+        for name, kind in itertools.product(names if lake else (), TARGETS):
+            is_in_lake = target.is_same(table, locate_published(self.topics, name, str(lake), kind))
+            if is_in_lake and not target.is_same(table, locate_published(self.topics, name, str(self.root), kind)):
+                return name, str(lake), kind
         return None
 
 
-def locate_published(topics: Mapping[str, TopicDeclaration], name: str, root: str) -> TableRef | None:
+def locate_published(
+    topics: Mapping[str, TopicDeclaration], name: str, root: str, kind: Target = CURRENT
+) -> TableRef | None:
     """Return the table that a topic is declared to publish to, or else the one beside it."""
-    text = str(topics.get(name, TopicDeclaration()).settings.get(CURRENT.setting, True))
+    text = str(topics.get(name, TopicDeclaration()).settings.get(kind.setting, True))
     if text.lower() in ("true", "false"):
         text = text.lower()
-    return target.resolve(None, root, name, text, CURRENT)
+    return target.resolve(None, root, name, text, kind)

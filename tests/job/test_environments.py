@@ -116,6 +116,28 @@ def test_invalid_topic_source_is_rejected(read, source, message):
         read(f'root = "a.b"\n[topics.hidden]\nsettings.publish.table = false\n[topics.totals]\nsources = [{source}]')
 
 
+@pytest.mark.parametrize(
+    ("own_root", "root", "table", "is_foreign"),
+    [
+        ("./lake", "main.shop", "./lake/orders/published", True),
+        ("./lake", "main.shop", "./lake/orders/history", True),
+        ("./lake", "main.shop", "./lake/undeclared/published", True),
+        ("main.dev", "main.shop", "main.dev.orders_periods", True),
+        ("env:LAKE", None, "./lake/orders/published", True),
+        ("env:UNSET", "main.shop", "./lake/orders/published", True),
+        ("env:UNSET", "./lake", "./lake/orders/published", False),
+        ("env:LAKE", None, "/data/shared/orders/published", False),
+        ("./lake", None, "./lake/orders/history", False),
+        ("./lake", "main.shop", "./other/orders/published", False),
+        ("./lake", "main.shop", "./lake/raw", False),
+    ],
+)
+def test_a_table_of_the_development_lake_is_no_source_for_another(read, monkeypatch, own_root, root, table, is_foreign):
+    monkeypatch.setenv("LAKE", "main.shop")
+    text = f'root = "{own_root}"\n[topics.orders]\n[topics.totals]\nsources = [{{table = "{table}"}}]\n'
+    assert ("totals" in read(text, root=root).foreign) is is_foreign
+
+
 def test_salt_is_not_recorded():
     def describe(salt):
         select = f"id, 'DE' AS country, sha2(concat('{salt}', email), 256) AS email"
