@@ -8,7 +8,15 @@ from __future__ import annotations
 from dataclasses import replace
 from typing import TYPE_CHECKING, NamedTuple
 
-from lakelog.checks.cdc_history import Reach, look_up_history, read_history
+from lakelog.checks.cdc_history import (
+    Reach,
+    join_in_order,
+    look_up_history,
+    read_history,
+    read_key_histories,
+    set_positions,
+)
+from lakelog.checks.cdc_order import REDELIVERED, drop_redelivered, raise_waiting_inserts
 from lakelog.errors import NOTHING_WRITTEN, InvalidConfig
 from lakelog.ingest.request import Request
 from lakelog.ingest.staging.examples import find_affected
@@ -18,38 +26,40 @@ from lakelog.log.unloaded_keys import find_unreadable_keys, read_unloaded
 from lakelog.metadata.tail import read_log_end
 from lakelog.model.changes import (
     CHANGE,
-    CONNECTOR_TIME,
     DELETE,
     INSERTED,
+    LOADED_HEADER,
     LOGGED_HEADER,
     ORIGIN_HEADER,
     POSITION_HEADER,
     POSITIONED,
     REKEYED,
     RESTARTS_HEADER,
+    REWOUND,
     SEEN_HEADER,
     SNAPSHOT,
     SNAPSHOT_END,
     SNAPSHOT_HEADER,
+    STARTED_HEADER,
     TOMBSTONE,
     TRUNCATE,
     TRUNCATE_HEADER,
     TRUNCATING,
     UNPOSITIONED,
+    UNPOSITIONED_END,
     UNPOSITIONED_TRUNCATE,
+    UNSEQUENCED,
     build_header_sql,
 )
 from lakelog.model.config import LONG_MAX
 from lakelog.model.hazards import Hazard, allow_hint, is_reported
-from lakelog.model.input_settings import REPEATED_INSERT, SNAPSHOT_LACKS_KEYS, UNORDERED_PARTITIONS
-from lakelog.model.limits import BROADCAST_MAX_ROWS
+from lakelog.model.input_settings import REPEATED_INSERT, SNAPSHOT_LACKS_KEYS, UNORDERED_PARTITIONS, tag_hazard
 from lakelog.model.names import quote_identifier
-from lakelog.model.ordering import OrderingRule
 from lakelog.model.records import format_ddl
 from lakelog.model.spark_functions import F
 from lakelog.model.text import format_count
 from lakelog.model.topic_log import TopicLog
-from lakelog.storage import frames, row_order, tables
+from lakelog.storage import frames, tables
 
 if TYPE_CHECKING:
     from pyspark.sql import DataFrame
@@ -59,6 +69,11 @@ if TYPE_CHECKING:
 TABLE_SQL = "to_json(slice(from_json(origin, 'ARRAY<STRING>'), 1, 3))"
 RESTARTS_SQL = f"string(try_element_at(filter(headers, header -> header.key = '{RESTARTS_HEADER}'), -1).value)"
 SPARED_KEYS = "Keys that the snapshot did not load keep their old rows, because they have a quarantined message."
+NO_POSITIONS = (
+    "Some changes have no log position, so they are ordered by arrival. To recognize redelivered ones, set the decode"
+    " option position.field, or add.fields=op,source.lsn,source.sequence in ExtractNewRecordState."
+)
+NO_START = "A snapshot has neither log positions nor a first row, so the keys that it lacks were not deleted."
 DELETED_KEYS = (
     "Deleted the keys that the snapshot lacks. If another Kafka partition is behind, its keys return when their rows"
     " arrive."
@@ -72,6 +87,7 @@ class _EndedSnapshots(NamedTuple):
     hazards: tuple[Hazard, ...] = ()
     deleted: int = 0
     spared: int = 0
+    lacks_start: bool = False
 
 
 def resolve_changes(log: TopicLog, request: Request) -> Request:
@@ -84,8 +100,9 @@ def resolve_changes(log: TopicLog, request: Request) -> Request:
         InvalidConfig: The topic is ordered by log position, but expects another header encoding.
         InvalidRequest: See `follow_origins`.
 
-    Cost: That of `follow_origins` for ordinary changes. The keys of snapshot rows, unpaired tombstones, and `REKEYED`
-    or `INSERTED` changes are looked up. The keys and headers of the whole log and latest table are scanned for the end
+    Cost: That of `follow_origins` for ordinary changes. The keys of snapshot rows, unpaired tombstones, and `REKEYED`,
+    `INSERTED` or `UNSEQUENCED` changes are looked up, and those of a `REWOUND` batch unless positions order it.
+    The keys and headers of the whole log and latest table are scanned for the end
     of a snapshot, and for a TRUNCATE or a change that precedes one.
     """
     rule = log.rule
@@ -106,25 +123,42 @@ def resolve_changes(log: TopicLog, request: Request) -> Request:
         rows = request.rows
         hazards = request.hazards
         warnings = dict(request.warnings)
+        if "marks" in rows.columns:
+            _add_examples(rows, hazards)
+        if not by_position and request.events >= {POSITIONED, REWOUND} and request.mirrored is None:
+            rows, repeated = drop_redelivered(log, frames.checkpoint_lazily(rows), summary.records)
+            if repeated:
+                warnings[REDELIVERED] = repeated
+        if by_position and UNSEQUENCED in summary.marks:
+            rows = raise_waiting_inserts(log, frames.checkpoint_lazily(rows), summary.records)
         # Among combined tables, a TRUNCATE or a snapshot concerns only the keys that were last changed in its table.
         scope = TABLE_SQL if combines_tables(summary) else "''"
         if SNAPSHOT_END in events:
             rows = frames.checkpoint_lazily(rows)
             mode = summary.settings.get("snapshot.missing.keys")
             is_first_load = CHANGE not in events and not any(read_log_end(log).ends().values())
-            ended = _end_snapshots(log, rows, scope, deletes=mode == "delete", is_first_load=is_first_load)
+            ended = _end_snapshots(
+                log,
+                rows,
+                scope,
+                deletes=mode == "delete",
+                is_first_load=is_first_load,
+                by_time=UNPOSITIONED_END in events,
+            )
             rows = ended.rows
             if mode == "warn":
                 warnings |= {hazard.describe(): 0 for hazard in ended.hazards}
             else:
                 hazards += ended.hazards
+            if ended.lacks_start:
+                warnings[NO_START] = 0
             if ended.spared:
                 warnings[SPARED_KEYS] = ended.spared
             if ended.deleted and request.offsets:
                 warnings[DELETED_KEYS] = ended.deleted
         if rule.strategy == "column" and rule.barriers and DELETE in events:
             rows = _clear_delete_versions(log, rows)
-        if by_position and REKEYED in events:
+        if by_position and REKEYED in summary.marks:
             rows = frames.checkpoint_lazily(rows)
             hazards += _describe_unordered_changes(rows)
             rows = _break_ties(log, rows, summary.records)
@@ -133,40 +167,24 @@ def resolve_changes(log: TopicLog, request: Request) -> Request:
             reach = Reach.FROM_HIGHEST if TOMBSTONE in events else Reach.HIGHEST_POSITION
             rows = _inherit_versions(log, frames.checkpoint_lazily(rows), summary.records, reach)
         if UNPOSITIONED_TRUNCATE in events:
-            rows = _truncate_by_arrival(log, frames.checkpoint_lazily(rows), scope)
+            rows, doubts = _truncate_by_arrival(log, frames.checkpoint_lazily(rows), scope, is_kafka=request.offsets)
+            hazards += doubts
         if TRUNCATING in events:
             rows = _apply_truncates(log, frames.checkpoint_lazily(rows), scope, has_truncate=TRUNCATE in events)
-        warnings |= dict.fromkeys(list_ordering_warnings(rule, events), 0)
-        if INSERTED in events and is_reported(log.config, REPEATED_INSERT):
+        if by_position and UNPOSITIONED in events:
+            warnings[NO_POSITIONS] = 0
+        if INSERTED in summary.marks and is_reported(log.config, REPEATED_INSERT):
             rows = frames.checkpoint_lazily(rows)
             hazards += _find_repeated_inserts(log, rows)
     repeatable = request.repeatable and rows is request.rows
     return replace(request, rows=rows, warnings=warnings, hazards=hazards, repeatable=repeatable)
 
 
-def list_ordering_warnings(rule: OrderingRule, events: frozenset[str]) -> list[str]:
-    """List the ways in which an ordering rule can give the wrong result for a batch of change events."""
-    remedy = f"Set compaction.strategy=header and compaction.strategy.header={POSITION_HEADER}"
-    warnings = []
-    if rule.header == POSITION_HEADER:
-        if UNPOSITIONED in events:
-            warnings.append(
-                "Some changes have no log position, so they are ordered by arrival and a redelivered one wins."
-                " Set the decode option position.field, or add.fields=op,source.lsn,source.sequence in"
-                " ExtractNewRecordState."
-            )
-    elif rule.strategy in ("header", "column") and not rule.barriers and events & {DELETE, TOMBSTONE, TRUNCATE}:
-        warnings.append(
-            f"Under {rule} ordering, a delete without a version has no effect. Set tombstone.unversioned=win_by_offset."
-        )
-    if POSITIONED in events and rule.strategy == "column":
-        warnings.append(f"Under {rule} ordering, a redelivered change can bring back a deleted row. {remedy}.")
-    if {POSITIONED, CONNECTOR_TIME} <= events and rule.strategy == "timestamp":
-        warnings.append(
-            "Under timestamp ordering, a redelivered change wins, because Debezium gives it a new ts_ms."
-            f" {remedy}, or set the decode option timestamp.field=source.ts_ms."
-        )
-    return warnings
+def _add_examples(rows: DataFrame, hazards: tuple[Hazard, ...]) -> None:
+    """Give the decoder's hazards their keys. Only here are those as the topic stores them, after any mapping."""
+    for hazard in hazards:
+        marked = rows.filter(F.array_contains("marks", tag_hazard(hazard.kind, hazard)) & F.col("key").isNotNull())
+        hazard.examples = hazard.examples or find_affected(marked.select("key")).examples
 
 
 def _clear_delete_versions(log: TopicLog, rows: DataFrame) -> DataFrame:
@@ -175,14 +193,6 @@ def _clear_delete_versions(log: TopicLog, rows: DataFrame) -> DataFrame:
     for name in log.rule.columns:
         cleared = cleared.withField(quote_identifier(name), F.when(F.col("event") != DELETE, F.col("value")[name]))
     return rows.withColumn("value", cleared)
-
-
-def _join_in_order(rows: DataFrame, found: DataFrame, records: int) -> DataFrame:
-    """Left-join a batch of ``records`` rows by ``row_order``. Keep its order, because later steps number it again."""
-    if records <= BROADCAST_MAX_ROWS:
-        return rows.join(F.broadcast(found), "row_order", "left")
-    partitions = row_order.count_partitions(rows, "row_order")
-    return row_order.restore_partitions(rows.join(found, "row_order", "left"), "row_order", partitions)
 
 
 def _inherit_versions(log: TopicLog, rows: DataFrame, records: int, reach: Reach) -> DataFrame:
@@ -214,12 +224,12 @@ def _inherit_versions(log: TopicLog, rows: DataFrame, records: int, reach: Reach
             f" {'least(highest, read_at)' if by_position else 'highest'}) AS inherited",
         )
     )
-    joined = _join_in_order(rows, inherited, records)
+    joined = join_in_order(rows, inherited, records)
     if not by_position:
         # -1 is Kafka's "no timestamp". It is the lowest rank, and retention treats it as the time of the append.
         timestamp = f"if({inherits}, coalesce(inherited, timestamp_millis(-1)), timestamp)"
         return joined.withColumn("timestamp", F.expr(timestamp)).drop("inherited")
-    return _set_positions(joined, inherits, "coalesce(inherited, 0L)").drop("inherited")
+    return set_positions(joined, inherits, "coalesce(inherited, 0L)").drop("inherited")
 
 
 def _break_ties(log: TopicLog, rows: DataFrame, records: int) -> DataFrame:
@@ -235,8 +245,8 @@ def _break_ties(log: TopicLog, rows: DataFrame, records: int) -> DataFrame:
         .filter("row_order IS NOT NULL AND logged_at < last_logged")
         .selectExpr("row_order", "position - 1 AS lowered")
     )
-    joined = _join_in_order(rows, overtaken, records)
-    return _set_positions(joined, "lowered IS NOT NULL", "lowered").drop("lowered")
+    joined = join_in_order(rows, overtaken, records)
+    return set_positions(joined, "lowered IS NOT NULL", "lowered").drop("lowered")
 
 
 def _describe_unordered_changes(rows: DataFrame) -> tuple[Hazard, ...]:
@@ -257,13 +267,6 @@ def _describe_unordered_changes(rows: DataFrame) -> tuple[Hazard, ...]:
     )
 
 
-def _read_key_histories(log: TopicLog, rows: DataFrame, keys: DataFrame, reach: Reach) -> DataFrame:
-    """Return the history of some keys. ``top`` is the record that ranked highest before each one, by position."""
-    record = "struct(coalesce(position, 0L) AS position, arrival, seen_at, tombstone)"
-    earlier = "PARTITION BY partition, key ORDER BY arrival ROWS BETWEEN UNBOUNDED PRECEDING AND 1 PRECEDING"
-    return look_up_history(log, rows, keys, reach).withColumn("top", F.expr(f"max({record}) OVER ({earlier})"))
-
-
 def _find_lost_change(log: TopicLog, rows: DataFrame) -> int | None:
     """Return the ``committed_at`` of the first new change that has a lower position than an older one of its key.
 
@@ -271,7 +274,7 @@ def _find_lost_change(log: TopicLog, rows: DataFrame) -> int | None:
     """
     is_first = "row_number() OVER (PARTITION BY partition, key, position ORDER BY arrival) = 1"
     lost = (
-        _read_key_histories(log, rows, rows, Reach.ALL)
+        read_key_histories(log, rows, rows, Reach.ALL)
         .withColumn("is_first", F.expr(is_first))
         .filter("NOT unranked AND is_first AND position < top.position AND seen_at > top.seen_at")
     )
@@ -281,12 +284,12 @@ def _find_lost_change(log: TopicLog, rows: DataFrame) -> int | None:
 
 def _find_repeated_inserts(log: TopicLog, rows: DataFrame) -> tuple[Hazard, ...]:
     """Return a hazard for new inserts of live keys: the only trace of a TRUNCATE that the tool did not send."""
-    inserts = rows.filter("is_insert AND problem IS NULL AND NOT tombstone")
+    inserts = rows.filter(f"array_contains(marks, '{INSERTED}') AND problem IS NULL AND NOT tombstone")
     # A redelivered insert is not later. One that a bootstrap has already read is not later in time.
     is_later = "if(top.position > 0 AND position IS NOT NULL, position > top.position, seen_at > top.seen_at)"
     reach = Reach.FROM_HIGHEST if log.rule.header == POSITION_HEADER else Reach.ALL
     repeated = (
-        _read_key_histories(log, rows, inserts, reach)
+        read_key_histories(log, rows, inserts, reach)
         .withColumn("follows_delete", F.expr("lag(tombstone) OVER (PARTITION BY partition, key ORDER BY arrival)"))
         .filter(f"NOT top.tombstone AND NOT follows_delete AND {is_later}")
     )
@@ -304,14 +307,8 @@ def _find_repeated_inserts(log: TopicLog, rows: DataFrame) -> tuple[Hazard, ...]
     return (hazard,)
 
 
-def _set_positions(rows: DataFrame, condition: str, position: str) -> DataFrame:
-    others = f"filter(coalesce(headers, array()), header -> NOT header.key <=> '{POSITION_HEADER}')"
-    header = build_header_sql(POSITION_HEADER, position)
-    return rows.withColumn("headers", F.expr(f"if({condition}, array_append({others}, {header}), headers)"))
-
-
 def _end_snapshots(
-    log: TopicLog, rows: DataFrame, scope: str, *, deletes: bool, is_first_load: bool
+    log: TopicLog, rows: DataFrame, scope: str, *, deletes: bool, is_first_load: bool, by_time: bool
 ) -> _EndedSnapshots:
     """Find the live keys that a full snapshot lacks, and either add tombstones for them or return a hazard.
 
@@ -328,15 +325,20 @@ def _end_snapshots(
     rows = rows.filter(f"NOT ({is_end})").withColumn("row_order", F.monotonically_increasing_id())
     if is_first_load:
         return _EndedSnapshots(rows)
+    history = read_history(log, rows)
+    ends = ends.select("scope", "marker.*")
+    keys = _summarize_keys(history, scope).filter("NOT deleted").join(F.broadcast(ends), "scope")
     # A transaction that was open during the snapshot can have a lower position, but it is read after the snapshot.
-    missing = frames.checkpoint_lazily(
-        _summarize_keys(read_history(log, rows), scope)
-        .join(F.broadcast(ends.select("scope", "marker.*")), "scope")
-        .filter("NOT deleted AND rank < cutoff AND NOT coalesce(read_at >= cutoff OR seen_at > cutoff_time, false)")
-    )
+    missing = keys.filter("rank < cutoff AND NOT coalesce(read_at >= cutoff OR seen_at > cutoff_time, false)")
+    lacks_start = False
+    if by_time:
+        starts = frames.checkpoint_lazily(_find_starts(history, ends, scope))
+        lacks_start = deletes and starts.isEmpty()
+        missing = missing.unionByName(_select_earlier_keys(history, keys.join(F.broadcast(starts), "scope")))
+    missing = frames.checkpoint_lazily(missing)
     absent = missing.count()
     if not absent:
-        return _EndedSnapshots(rows)
+        return _EndedSnapshots(rows, lacks_start=lacks_start)
     unloaded = read_unloaded(log, rows)
     # A message from before the snapshot does not show that its key still exists. Invalid ones have no position.
     position = f"coalesce({read_header_sql(SNAPSHOT_HEADER)}, {read_header_sql(POSITION_HEADER)})"
@@ -360,6 +362,26 @@ def _end_snapshots(
         return ended._replace(hazards=(unreadable,))
     headers = [build_header_sql(POSITION_HEADER, "position"), build_header_sql(SEEN_HEADER, "cutoff_time")]
     return ended._replace(rows=_add_tombstones(log, rows, missing, headers, "NULL"), deleted=count)
+
+
+def _find_starts(history: DataFrame, ends: DataFrame, scope: str) -> DataFrame:
+    """Return the ``start`` of each snapshot that ends without a position: the time and arrival of its first row."""
+    firsts = history.selectExpr(f"{scope} AS scope", f"{read_header_sql(STARTED_HEADER)} AS started_at", "arrival")
+    return (
+        firsts.join(F.broadcast(ends.filter("cutoff IS NULL")), "scope")
+        .filter("started_at <= coalesce(cutoff_time, started_at)")
+        .groupBy("scope")
+        .agg(F.expr("max(struct(started_at, arrival)) AS start"))
+    )
+
+
+def _select_earlier_keys(history: DataFrame, keys: DataFrame) -> DataFrame:
+    """Keep the keys that have had no message since their ``start``."""
+    read = f"max(greatest(seen_at, {read_header_sql(LOADED_HEADER)})) AS last_read"
+    last = history.groupBy("partition", "key").agg(F.expr(read), F.expr("max(arrival) AS last_arrival"))
+    is_later = "last_read >= start.started_at OR (last_arrival.new AND last_arrival > start.arrival)"
+    earlier = keys.join(last, ["partition", "key"]).filter(f"NOT coalesce({is_later}, false)")
+    return earlier.drop("start", "last_read", "last_arrival")
 
 
 def _summarize_keys(history: DataFrame, scope: str) -> DataFrame:
@@ -426,19 +448,25 @@ def _apply_truncates(log: TopicLog, rows: DataFrame, scope: str, *, has_truncate
     return rows
 
 
-def _truncate_by_arrival(log: TopicLog, rows: DataFrame, scope: str) -> DataFrame:
-    """Add a tombstone for each live key whose last record arrived before a TRUNCATE that has no position."""
+def _truncate_by_arrival(
+    log: TopicLog, rows: DataFrame, scope: str, *, is_kafka: bool
+) -> tuple[DataFrame, tuple[Hazard, ...]]:
+    """Add a tombstone for each live key whose last record precedes a TRUNCATE that has no position.
+
+    The order of arrival decides, except between Kafka partitions. There timestamps do, and a tie is a hazard.
+    """
     history = read_history(log, rows)
     cutoffs = (
         history.filter(f"event = '{TRUNCATE}' AND truncated_at IS NULL")
         .groupBy(F.expr(scope).alias("scope"))
         .agg(
             F.expr("max(arrival) AS cutoff"),
+            F.expr("max_by(timestamp, arrival) AS cutoff_time"),
             F.expr("max_by(origin, arrival) AS cutoff_origin"),
             F.expr(f"max({RESTARTS_SQL}) AS restarts"),
         )
     )
-    victims = (
+    keys = (
         history.filter("key IS NOT NULL")
         .groupBy("partition", "key")
         .agg(
@@ -447,10 +475,26 @@ def _truncate_by_arrival(log: TopicLog, rows: DataFrame, scope: str) -> DataFram
         )
         .withColumn("scope", F.expr(scope))
         .join(F.broadcast(cutoffs), "scope")
-        .filter("NOT tombstone AND arrival < cutoff")
-        .crossJoin(F.broadcast(rows.selectExpr("max(src) AS src")))
+        .filter("NOT tombstone")
     )
-    return _add_tombstones(log, rows, victims, [build_header_sql(POSITION_HEADER, "position")], "NULL")
+    is_earlier = F.expr("arrival < cutoff")
+    hazards = []
+    if is_kafka:
+        keys = frames.checkpoint_lazily(keys)
+        is_apart = F.expr("arrival.new AND arrival.src != cutoff.src")
+        is_dated = F.expr("coalesce(timestamp != cutoff_time, false)")
+        is_earlier = F.when(is_apart & is_dated, F.expr("timestamp < cutoff_time")).otherwise(is_earlier)
+        tied = find_affected(keys.filter(is_apart & ~is_dated).select("key"))
+        if tied.count:
+            problem = (
+                f"A TRUNCATE without a log position has the timestamp of {format_count(tied.count, 'row')} in another"
+                " Kafka partition, so it is unknown which came first."
+            )
+            fix = "Load the whole table again after this load, and keep its messages in one partition."
+            hazards.append(Hazard(problem, kind=UNORDERED_PARTITIONS, fix=fix, examples=tied.examples))
+    victims = keys.filter(is_earlier).crossJoin(F.broadcast(rows.selectExpr("max(src) AS src")))
+    headers = [build_header_sql(POSITION_HEADER, "position")]
+    return _add_tombstones(log, rows, victims, headers, "NULL"), tuple(hazards)
 
 
 def _add_tombstones(log: TopicLog, rows: DataFrame, keys: DataFrame, headers: list[str], micros: object) -> DataFrame:

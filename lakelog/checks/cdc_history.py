@@ -22,10 +22,18 @@ from lakelog.latest.ordering_sql import build_from_offsets_sql
 from lakelog.log import bronze
 from lakelog.log.origins import ORIGIN_SQL, build_remembered_sql, read_header_sql
 from lakelog.metadata.tail import LogEnd
-from lakelog.model.changes import LOGGED_HEADER, POSITION_HEADER, SEEN_HEADER, SNAPSHOT_HEADER, TRUNCATE_HEADER
+from lakelog.model.changes import (
+    LOGGED_HEADER,
+    POSITION_HEADER,
+    SEEN_HEADER,
+    SNAPSHOT_HEADER,
+    TRUNCATE_HEADER,
+    build_header_sql,
+)
+from lakelog.model.limits import BROADCAST_MAX_ROWS
 from lakelog.model.spark_functions import F
 from lakelog.model.topic_log import TopicLog
-from lakelog.storage import frames, history, tables
+from lakelog.storage import frames, history, row_order, tables
 
 if TYPE_CHECKING:
     from pyspark.sql import DataFrame
@@ -79,6 +87,28 @@ def look_up_history(log: TopicLog, rows: DataFrame, wanted: DataFrame, reach: Re
         starts = _find_starts(state, keys, latest, from_winners=has_highest and reach is Reach.FROM_HIGHEST)
     logged = bronze.read_records(log, at=state.end.version).filter(build_from_offsets_sql(starts))
     return _combine(log, batch, keys.scan(logged), latest)
+
+
+def join_in_order(rows: DataFrame, found: DataFrame, records: int) -> DataFrame:
+    """Left-join a batch of ``records`` rows by ``row_order``. Keep its order, because later steps number it again."""
+    if records <= BROADCAST_MAX_ROWS:
+        return rows.join(F.broadcast(found), "row_order", "left")
+    partitions = row_order.count_partitions(rows, "row_order")
+    return row_order.restore_partitions(rows.join(found, "row_order", "left"), "row_order", partitions)
+
+
+def set_positions(rows: DataFrame, condition: str, position: str) -> DataFrame:
+    """Give the rows that meet a condition another position. Both are SQL."""
+    others = f"filter(coalesce(headers, array()), header -> NOT header.key <=> '{POSITION_HEADER}')"
+    header = build_header_sql(POSITION_HEADER, position)
+    return rows.withColumn("headers", F.expr(f"if({condition}, array_append({others}, {header}), headers)"))
+
+
+def read_key_histories(log: TopicLog, rows: DataFrame, keys: DataFrame, reach: Reach) -> DataFrame:
+    """Return the history of some keys. ``top`` is the record that ranked highest before each one, by position."""
+    record = "struct(coalesce(position, 0L) AS position, arrival, seen_at, tombstone)"
+    earlier = "PARTITION BY partition, key ORDER BY arrival ROWS BETWEEN UNBOUNDED PRECEDING AND 1 PRECEDING"
+    return look_up_history(log, rows, keys, reach).withColumn("top", F.expr(f"max({record}) OVER ({earlier})"))
 
 
 def _find_starts(state: TopicState, keys: KeySet, latest: DataFrame, *, from_winners: bool) -> dict[int, int]:

@@ -7,6 +7,7 @@ import re
 from dataclasses import replace
 from typing import TYPE_CHECKING
 
+from lakelog.checks.cdc_history import read_history
 from lakelog.checks.check import Attempt
 from lakelog.checks.known_keys import UNREADABLE
 from lakelog.ingest.inputs.tabular import IS_UPDATE
@@ -15,7 +16,9 @@ from lakelog.ingest.staging.examples import find_affected
 from lakelog.latest.fresh import read_topic_state
 from lakelog.latest.lookup import collect_keys, look_up_rows
 from lakelog.log.loads import Appends
+from lakelog.log.origins import read_header_sql
 from lakelog.log.unloaded_keys import read_unloaded
+from lakelog.model.changes import LOADED_HEADER, SNAPSHOT
 from lakelog.model.hazards import Affected, Hazard, allow_hint, is_reported
 from lakelog.model.input_settings import UNKNOWN_KEY
 from lakelog.model.mapping import DMS_FULL_LOAD
@@ -49,7 +52,7 @@ def flag_unknown_keys(attempt: Attempt, request: Request) -> Request:
     if not unknown.count:
         return request
     where = attempt.input.mapping.where
-    if where or not _had_full_load(attempt):
+    if where or not _had_full_load(attempt, request):
         notice = f"{UNKNOWN_KEYS} {UNDER_WHERE if where else REMEDY}"
         return replace(request, warnings={**request.warnings, notice: unknown.count})
     fix = f"{REMEDY} If they cannot, run {allow_hint(log, UNKNOWN_KEY)}."
@@ -76,8 +79,13 @@ def _find_unknown_keys(attempt: Attempt, rows: DataFrame) -> Affected:
     return find_affected(unknown.join(read_unloaded(log, rows), "key", "left_anti").select("key"))
 
 
-def _had_full_load(attempt: Attempt) -> bool:
-    """Return whether this append or an earlier one has a file of a full load."""
+def _had_full_load(attempt: Attempt, request: Request) -> bool:
+    """Return whether this append or an earlier one has a file or a message of a full load."""
+    if request.changes is not None:
+        with tables.translate_errors(attempt.log.name):
+            loaded = read_history(attempt.log, request.rows).filter(f"{read_header_sql(LOADED_HEADER)} IS NOT NULL")
+            if SNAPSHOT in request.events or not loaded.isEmpty():
+                return True
     appends = Appends(attempt.stored)
     names = [*attempt.input.paths, *(entry.name for entry in appends.entries)]
     names += [file for load in appends.list_loads() for file in load.files]

@@ -85,7 +85,7 @@ def check_batch(log: TopicLog, batch: Batch, end: LogEnd, *, is_shared: bool) ->
     A key counts only if its older record would be the latest, so a replay that repeats the tombstone too is harmless.
     """
     with tables.translate_errors(log.name), tables.translate_input_errors():
-        judged = _judge_records(log, batch.rows, end) if batch.records > batch.barriers else None
+        judged = _judge_records(log, batch.rows, end) if batch.records > batch.unversioned_deletes else None
         if judged is None:
             return {}
         if is_shared:

@@ -20,7 +20,7 @@ DataFrames are ordered by Spark partition.
 from __future__ import annotations
 
 from abc import ABC, abstractmethod
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Collection, Mapping
 from dataclasses import dataclass, field
 from typing import TYPE_CHECKING
 
@@ -81,6 +81,7 @@ class Request:
         new_columns: The columns that ``unknown.columns=add`` adds for these records.
         read_known_keys: Looks up the keys of some rows, for their hazards. None if the rows were checked before.
         find_unused_columns: Returns those of some value columns that an input may lack without a hazard.
+        list_defaults: Returns the paths of the fields for which a schema of the messages has a default.
         is_whole_dump: The rows are all the differences between a dump and the whole table.
         is_unordered: The order of the rows within each ``src`` means nothing, as in a version of a table.
         reads_deletes: A condition or a preset has marked the deletes.
@@ -109,6 +110,7 @@ class Request:
     new_columns: tuple[str, ...] = ()
     read_known_keys: Callable[[DataFrame], DataFrame | None] | None = None
     find_unused_columns: Callable[[list[str]], list[str]] = lambda names: []
+    list_defaults: Callable[[], Collection[tuple[str, ...]]] = tuple
     is_whole_dump: bool = False
     is_unordered: bool = False
     reads_deletes: bool = False

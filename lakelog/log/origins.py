@@ -17,6 +17,7 @@ from lakelog.ingest.messages.events import TableName
 from lakelog.ingest.messages.spark_decoder import PROGRESS_SQL, list_progress
 from lakelog.ingest.messages.tables import TableChoice, list_tables, parse_origin
 from lakelog.ingest.request import Request
+from lakelog.ingest.staging.examples import find_affected
 from lakelog.log import bronze
 from lakelog.metadata.log_rows import open_log
 from lakelog.metadata.tail import read_log_end
@@ -25,6 +26,7 @@ from lakelog.model.changes import (
     ORIGIN_HEADER,
     POSITION_HEADER,
     RESTARTS_HEADER,
+    REWOUND,
     SEEN_HEADER,
     SNAPSHOT_HEADER,
     TRUNCATE_HEADER,
@@ -94,6 +96,8 @@ def combines_tables(summary: ChangeSummary) -> bool:
 def follow_origins(log: TopicLog, request: Request, summary: ChangeSummary, find_lost: FindLostChange) -> Request:
     """Reject a second table, and rank the changes after a restart of the positions above those before it.
 
+    The request gets the event `REWOUND` if it may end before a change that the topic has.
+
     Raises:
         InvalidRequest: The batch and the topic have more than one table between them, and no option allows that.
 
@@ -101,8 +105,10 @@ def follow_origins(log: TopicLog, request: Request, summary: ChangeSummary, find
     restart. After a restart, each batch takes one more Spark job.
     """
     origins = _summarize_batch(request.rows) if summary.filtered else summary.origins
+    rewound = request.events | {REWOUND}
     if not origins:
-        return request
+        # Nothing cheap tells how far such a stream has come.
+        return replace(request, events=rewound)
     # Tables that are combined on purpose may be on different servers, each with its own positions.
     find_stream = _find_stream if combines_tables(summary) else lambda origin: None
     streams = {find_stream(origin) for origin in origins}
@@ -112,6 +118,8 @@ def follow_origins(log: TopicLog, request: Request, summary: ChangeSummary, find
     elif not streams <= {find_stream(change.origin) for change in stored if change.origin}:
         stored += _read_highest_changes(log)
     stored = [change for change in stored if change.origin]
+    if summary.reached is not None and any(change.progress.position > summary.reached for change in stored):
+        request = replace(request, events=rewound)
     if not combines_tables(summary):
         request = _require_one_table(log, request, TableChoice(summary.settings.get("table", "")), origins, stored)
     for stream in streams:
@@ -208,17 +216,23 @@ def _follow_restarts(
             break
         reached = [*earlier, *batch, *(change.progress for change in _read_highest_changes(log))]
         restarts = [*restarts, Restart(since, server, max(0, *(progress.position for progress in reached)) + 1)]
-        hazards.append(
-            Hazard(
-                f"The source's log positions went back while changes continued{moved}, as after a failover or a"
-                " restore. The new changes are ranked above the old ones. Changes may have been lost in between:"
-                " take a new snapshot with the decode option snapshot.missing.keys=delete.",
-                kind=RESTARTED_POSITIONS,
-            )
-        )
+        shifted = _shift_positions(request.rows, restarts, origins, takes_all=takes_all)
+        hazards.append(_describe_restart(shifted.filter(F.col("origin").isin(list(origins))), restarts[-1], moved))
     if rows is request.rows:
         return request
     return replace(request, rows=rows, hazards=(*request.hazards, *hazards))
+
+
+def _describe_restart(shifted: DataFrame, restart: Restart, moved: str) -> Hazard:
+    """Describe a restart. Its examples are the keys that have changed since."""
+    past = shifted.filter(f"problem IS NULL AND key IS NOT NULL AND {_build_position_sql()} >= {restart.shift}L")
+    return Hazard(
+        f"The source's log positions went back while changes continued{moved}, as after a failover or a restore."
+        " Changes may have been lost in between. The new changes are ranked above the old ones.",
+        kind=RESTARTED_POSITIONS,
+        fix="After this load, take a new snapshot with the decode option snapshot.missing.keys=delete.",
+        examples=find_affected(past.select("key")).examples,
+    )
 
 
 def _shift_positions(

@@ -12,18 +12,14 @@ SKIPPED = "skip"
 # Follows the last row of a table's full snapshot, and has the snapshot's position.
 SNAPSHOT_END = "snapshot end"
 # Further facts in `Request.events`: some changes have a log position; some have none; a TRUNCATE deletes the earlier
-# rows; timestamps are the connector's processing time, which a redelivery changes.
+# rows.
 POSITIONED = "positioned"
 UNPOSITIONED = "unpositioned"
 TRUNCATING = "truncating"
-CONNECTOR_TIME = "connector time"
-# The topic's key is not the message key, and some changes share their position with the rest of their transaction. The
-# decoder reports this among the warnings of those records.
-REKEYED = "rekeyed"
-# Some changes are inserts from a tool that sends no TRUNCATE. The decoder reports this like `REKEYED`.
-INSERTED = "inserted"
-# Some updates do not say whether they changed their key. The decoder reports this like `REKEYED`.
-MAY_CHANGE_KEY = "may change key"
+# Some changes may be repeated ones that follow a later change of their key.
+REWOUND = "rewound"
+# The end of a snapshot has no position, so times tell which keys the snapshot lacks.
+UNPOSITIONED_END = "unpositioned snapshot end"
 # A TRUNCATE has no position, and deletes the rows that arrived before it.
 UNPOSITIONED_TRUNCATE = "unpositioned truncate"
 # Some changes have a placeholder instead of an unchanged large (TOAST) value, and are completed like partial updates.
@@ -41,10 +37,40 @@ ABSENT_REMEDY = (
 # time alone wrongly. It covers a long statement, and a local clock at the end of daylight saving time.
 COMMIT_MARGIN_MS = 3_600_000
 
+# Marks: what the decoder tells the append about a record or its stream, among the record's warnings. The user does not
+# see them. A request has them in the column ``marks``, and all of them in `ChangeSummary.marks`.
+MARK = "\x1e"
+# The topic's key is not the message key, and the change shares its position with the rest of its transaction.
+REKEYED = f"{MARK}rekeyed"
+# An insert from a tool that sends no TRUNCATE, and one of those that lacks a column.
+INSERTED = f"{MARK}inserted"
+PARTIAL_INSERT = f"{MARK}partial insert"
+# An insert whose position is not in commit order.
+UNSEQUENCED = f"{MARK}unsequenced"
+# An update that does not say whether it changed its key.
+MAY_CHANGE_KEY = f"{MARK}may change key"
+# The first row of a table's snapshot, if it has no position.
+SNAPSHOT_START = f"{MARK}snapshot start"
+# A tombstone that is skipped, because it does not name its row or its table.
+STRAY_TOMBSTONE = f"{MARK}stray tombstone"
+# Precedes the name of a field, of which an update has changed a part that it cannot apply.
+UNAPPLIED = f"{MARK}unapplied "
+# Marks about the stream are set once, so they stay on an invalid record.
+STREAM_MARK = f"{MARK}stream "
+# Whether the stream has an event for each delete, or only a tombstone.
+DELETE_EVENTS = f"{STREAM_MARK}delete events"
+ONLY_TOMBSTONES = f"{STREAM_MARK}only tombstones"
+# Precedes a JSON object that tells for each column of a schema whether it has a default.
+SCHEMA = f"{STREAM_MARK}schema "
+
 # The record's rank in the database log.
 POSITION_HEADER = "source.position"
 # Marks a snapshot row, and holds the position at which it was read.
 SNAPSHOT_HEADER = "source.snapshot"
+# Marks a snapshot row that has no position, and holds the time at which it was read.
+LOADED_HEADER = "source.loaded"
+# The same time, only in the first row of that snapshot.
+STARTED_HEADER = "source.started"
 # Marks a TRUNCATE and the deletes made from it, and holds its position.
 TRUNCATE_HEADER = "source.truncate"
 # Where a change was written to the log, if it ranks higher because it was committed later.

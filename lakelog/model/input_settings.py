@@ -30,7 +30,7 @@ MISSING_COLUMNS = "missing_columns"
 #: The missing column orders the topic, so an update loses to the stored row.
 MISSING_ORDER = "missing_order"
 #: A table of a database other than PostgreSQL lacks a column. It may only be hidden from the user, and NULL would
-#: replace its values.
+#: replace its values. Or the schema of change events has lost a column, whose values stay in the unchanged rows.
 DROPPED_COLUMN = "dropped_column"
 #: A file lacks a column and brings a new one. If that is a rename, the values are split between both. If it is not,
 #: list the new one in ``inferred.columns``.
@@ -51,6 +51,12 @@ DOUBTFUL_VALUE = "doubtful_value"
 AMBIGUOUS_TEXT = "ambiguous_text"
 #: A transform's result depends on ``input_file_name()``, which is empty there. Use ``F.lit(delivery.path)``.
 EMPTY_FILE_NAME = "empty_file_name"
+#: A Debezium or Avro schema adds a column with a default, or a Maxwell insert omits a column, so rows have NULL in
+#: place of the default.
+MISSING_DEFAULT = "missing_default"
+#: A message's schema names a decimal, a date or bytes, but the topic or its mapping may rely on the encoded form. Set
+#: ``logical.types``. This stops under any policy.
+ENCODED_COLUMN = "encoded_column"
 COLUMN_HAZARDS = (
     MISSING_COLUMNS,
     MISSING_ORDER,
@@ -62,6 +68,8 @@ COLUMN_HAZARDS = (
     EMPTY_FILE_NAME,
     AMBIGUOUS_TEXT,
     DOUBTFUL_VALUE,
+    MISSING_DEFAULT,
+    ENCODED_COLUMN,
 )
 
 # Hazards of a file as a whole.
@@ -88,7 +96,8 @@ INCOMPLETE_DUMP = "incomplete_dump"
 #: A new data file is in a subfolder of a source that is not ``recursive``, or behind a link to a folder, so its rows
 #: are missing.
 UNREAD_FOLDER = "unread_folder"
-#: All files that AWS DMS had written are gone, as after a ``TRUNCATE``, so deleted rows stay.
+#: All files that AWS DMS had written are gone, as after a ``TRUNCATE``, so deleted rows stay. Or a file of a
+#: database's stream is gone before it was loaded, so its changes are missing.
 REMOVED_FILES = "removed_files"
 #: A restore removed input that its source still has, so the next run would publish it again. This stops under any
 #: policy.
@@ -154,9 +163,10 @@ GUESSED_KEY = "guessed_key"
 ERASED_KEY = "erased_key"
 #: Later rows took values from a load, as partial updates do, so they keep those values if the load is reverted.
 DERIVED_ROWS = "derived_rows"
-#: Several Kafka partitions change one key, and nothing orders the changes, so either may win.
+#: Several Kafka partitions change one key, or one has a ``TRUNCATE``, and nothing orders them, so either may win.
 UNORDERED_PARTITIONS = "unordered_partitions"
-#: A compacted Kafka topic no longer has live keys, and is not known to delete by retention, so deleted rows may stay.
+#: A compacted Kafka topic no longer has live keys, so deleted rows may stay. If it has certainly lost their tombstones,
+#: this stops under any policy.
 MISSING_KEYS = "missing_keys"
 #: A database's new snapshot lacks live keys, so deleted rows stay.
 SNAPSHOT_LACKS_KEYS = "snapshot_lacks_keys"
@@ -176,6 +186,16 @@ FLAGGED_ROW = "flagged_row"
 DIFFERS_FROM_TABLE = "differs_from_table"
 #: A later overwrite of a Delta source repeats rows of a load, so reverting that load removes them too.
 SHARED_ROWS = "shared_rows"
+#: Under ``header`` ordering, the delete of a live key has no version, so it loses. Set ``tombstone.unversioned``.
+UNVERSIONED_DELETE = "unversioned_delete"
+#: A stream without delete events has a tombstone that lacks its key or its table, so the deleted row stays.
+LOST_DELETE = "lost_delete"
+#: A MongoDB update changes part of a nested field and comes without its document, so the old value stays.
+UNAPPLIED_UPDATE = "unapplied_update"
+#: A Kafka message's key differs from the key in its value, so its tombstone misses the row. Set ``key.identifies.row``.
+OTHER_KEY = "other_key"
+#: A replicated table is gone, or hidden from the user, so its last rows stay published.
+DROPPED_TABLE = "dropped_table"
 KEY_HAZARDS = (
     MISSED_DELETE,
     IGNORED_DELETE,
@@ -200,6 +220,11 @@ KEY_HAZARDS = (
     SNAPSHOT_LACKS_KEYS,
     UNREADABLE_KEYS,
     RESTARTED_POSITIONS,
+    UNVERSIONED_DELETE,
+    LOST_DELETE,
+    UNAPPLIED_UPDATE,
+    OTHER_KEY,
+    DROPPED_TABLE,
     INHERITED_VALUES,
     DIFFERS_FROM_TABLE,
     SHARED_ROWS,

@@ -6,7 +6,7 @@ An origin is the value of the header ``source.origin``. Times are in millisecond
 from __future__ import annotations
 
 import json
-from collections.abc import Mapping, Sequence
+from collections.abc import Collection, Mapping, Sequence
 from dataclasses import dataclass
 from typing import NamedTuple
 
@@ -49,6 +49,9 @@ class ChangeSummary:
         filtered: A mapping may have dropped some of these origins.
         keeps_origins: A mapping stores the database, schema or table in a column, so tables are combined on purpose.
         records: The number of decoded records.
+        marks: The marks of the records. See `changes.MARK`.
+        schemas: For each schema of the rows, its columns.
+        reached: The position of the last change, or the lowest of those of several Kafka partitions.
     """
 
     settings: Mapping[str, str]
@@ -56,6 +59,9 @@ class ChangeSummary:
     filtered: bool = False
     keeps_origins: bool = False
     records: int = 0
+    marks: frozenset[str] = frozenset()
+    schemas: Sequence[Collection[str]] = ()
+    reached: int | None = None
 
 
 class Restart(NamedTuple):

@@ -16,7 +16,17 @@ from lakelog.ingest.messages.reader import EventReader
 from lakelog.ingest.messages.rows import RowConverter
 from lakelog.ingest.messages.tables import format_origin
 from lakelog.ingest.messages.values import InvalidMessage, MismatchedFields, MismatchedValue
-from lakelog.model.changes import CHANGE, DELETE, SKIPPED, SNAPSHOT, SNAPSHOT_END, TOMBSTONE, TRUNCATE
+from lakelog.model.changes import (
+    CHANGE,
+    DELETE,
+    SKIPPED,
+    SNAPSHOT,
+    SNAPSHOT_END,
+    STRAY_TOMBSTONE,
+    STREAM_MARK,
+    TOMBSTONE,
+    TRUNCATE,
+)
 from lakelog.model.problems import MISMATCH_PREFIX, WHOLE_TABLE_PREFIX, WRONG_FIELDS_PREFIX
 from lakelog.model.records import MAX_TIMESTAMP_MS
 
@@ -91,6 +101,7 @@ class RecordDecoder:
                 )
         except (InvalidMessage, RecursionError) as error:
             known_key = self._salvage_key(key, events)
+            marks = "\n".join(text for text in self._warnings if text.startswith(STREAM_MARK)) or None
             self._warnings.clear()
             self._last_delete = None
             origin = self._origin if events else None
@@ -101,7 +112,7 @@ class RecordDecoder:
                 reason = MISMATCH_PREFIX + reason
             elif isinstance(error, MismatchedFields):
                 reason = WRONG_FIELDS_PREFIX + reason
-            records = [(CHANGE, known_key, *NO_VALUE, origin, None, None, None, None, None, reason, None)]
+            records = [(CHANGE, known_key, *NO_VALUE, origin, None, None, None, None, None, reason, marks)]
             if events and events[-1].operation == SNAPSHOT_END:
                 with contextlib.suppress(InvalidMessage):
                     self.add_event(events[-1], records)
@@ -169,17 +180,10 @@ class RecordDecoder:
             if (key := self._rows.convert_delete(event)[0]) is not None:
                 return operation, key, None
             if not follows_delete:
-                self._warnings.append(
-                    "A message with neither key nor value was skipped. If it was the only trace of a delete, include"
-                    " the message keys, or flatten with delete.tombstone.handling.mode=rewrite."
-                )
+                self._warnings.append(STRAY_TOMBSTONE)
             operation = SKIPPED
         elif operation == TRUNCATE:
             operation = self._check_truncate(event)
-        elif operation == SNAPSHOT_END and event.position is None:
-            operation = SKIPPED
-            if self._settings.get("snapshot.missing.keys") == "delete":
-                self._warnings.append("A snapshot has no log position, so the keys that it lacks were not deleted.")
         elif event.subject is not None:
             self._warnings.append(f"Skipped {event.subject}, which change no row.")
         return operation, None, None
@@ -194,13 +198,8 @@ class RecordDecoder:
         if mode == "skip":
             self._warnings.append("A TRUNCATE was skipped (truncate.handling.mode=skip). The earlier rows remain.")
             return SKIPPED
-        if event.position is None:
-            if not self._reader.format.truncates_by_arrival:
-                raise InvalidMessage("value is a TRUNCATE without a log position; set the decode option position.field")
-            self._warnings.append(
-                "A TRUNCATE without a log position deleted the rows that arrived before it. If the table's messages are"
-                " spread over several partitions, load the whole table again."
-            )
+        if event.position is None and not self._reader.format.truncates_by_arrival:
+            raise InvalidMessage("value is a TRUNCATE without a log position; set the decode option position.field")
         return TRUNCATE
 
 

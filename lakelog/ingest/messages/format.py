@@ -25,7 +25,10 @@ class MessageFormat(ABC):
     Args:
         key_columns: The names of the topic's key columns, if it has a struct key.
         columns: The names of the topic's value columns, as far as they are known.
-        warn: Called with a sentence about the message that is being read.
+        warn: Called with a sentence about the message that is being read, or with a mark (see `changes.MARK`).
+
+    Attributes:
+        omits_deletes: Whether the last row is from a stream that has only a tombstone for a delete. None if unknown.
     """
 
     # The options of this format, in addition to `CHANGE_OPTIONS`.
@@ -41,8 +44,8 @@ class MessageFormat(ABC):
     # What ``--like`` advises if the sample has no positions, and what it says if the sample has no schemas.
     position_advice: ClassVar[str] = "Set the decode option position.field if the messages have one."
     schemaless_warning: ClassVar[str] = ""
-    # How to have the source send every row again.
-    snapshot_advice: ClassVar[str] = "Load the whole table again"
+    # Some of its streams have no event for a delete, but only a tombstone.
+    may_omit_deletes: ClassVar[bool] = False
     # The column types for the logical types of Connect schemas.
     logical_types: ClassVar[Mapping[str, str]] = LOGICAL_TYPES
 
@@ -57,6 +60,7 @@ class MessageFormat(ABC):
         self.key_columns = key_columns
         self.columns = columns
         self.warn = warn
+        self.omits_deletes: bool | None = None
         self._tables: dict[tuple[Any, Any, Any], TableName | None] = {}
 
     @abstractmethod

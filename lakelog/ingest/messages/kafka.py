@@ -8,16 +8,16 @@ from collections.abc import Callable, Collection, Iterable, Sequence
 from dataclasses import dataclass, field, replace
 from typing import TYPE_CHECKING
 
-from lakelog.errors import NOTHING_WRITTEN, InvalidRequest
+from lakelog.errors import NOTHING_WRITTEN, InvalidConfig, InvalidRequest
 from lakelog.ingest.columns import fold_name, is_struct
 from lakelog.ingest.messages import text_keys, wire
 from lakelog.ingest.messages.decoding import SIDES, Decoding
 from lakelog.ingest.messages.events import TableName
 from lakelog.ingest.messages.framing import SchemaUse
-from lakelog.ingest.messages.options import USE_LATEST, VALUE_COLUMN, DecodeOptions, has_layout
+from lakelog.ingest.messages.options import READ_LOGICAL_TYPES, USE_LATEST, VALUE_COLUMN, DecodeOptions, has_layout
 from lakelog.ingest.messages.shapes import VOID, Shape, convert_to_shape, convert_to_type, merge_shapes
 from lakelog.ingest.messages.spark_decoder import collect_tables, decode_messages
-from lakelog.ingest.messages.stated import StatedSchema, complete_shape
+from lakelog.ingest.messages.stated import FieldPath, StatedSchema, complete_shape
 from lakelog.ingest.messages.tables import TableChoice, list_tables
 from lakelog.ingest.messages.types import TableTypes, TypeCollector
 from lakelog.ingest.messages.values import NANOSECOND_OPTION, InvalidMessage
@@ -26,6 +26,7 @@ from lakelog.ingest.values import leading_zeros
 from lakelog.ingest.values.variant import UNKNOWN_FIELD_REMEDY
 from lakelog.model.changes import POSITION_ORDERING
 from lakelog.model.config import did_you_mean
+from lakelog.model.hazards import Configured, apply_policy
 from lakelog.model.mirroring import MirroredRanges
 from lakelog.model.records import HEADERS, UNUSED_FIELD, Types, coalesce_problems, find_timestamp_problem, format_ddl
 from lakelog.model.spark_functions import F
@@ -62,6 +63,7 @@ class KafkaRecords(RecordSource):
         referenced: The paths of the fields that the mapping reads.
         choose_tables: Given the tables of the messages and all their columns, returns those that decide the types.
         schema_uses: The schema ids of each side, once they are known. Copies share them, which saves Spark jobs.
+        topic: The topic to which the messages are being appended. It decides on a hazard that precedes the decoding.
     """
 
     frame: DataFrame
@@ -75,6 +77,7 @@ class KafkaRecords(RecordSource):
     choose_tables: Callable[[Collection[TableName], Collection[str]], Collection[TableName]] | None = None
     single_partition: bool = False
     schema_uses: dict[str, list[SchemaUse]] = field(default_factory=dict, compare=False)
+    topic: Configured | None = None
 
     @classmethod
     def from_lines(cls, files: Request, decoding: Decoding) -> KafkaRecords:
@@ -118,6 +121,8 @@ class KafkaRecords(RecordSource):
             request = replace(request, lines=files.lines, hazards=hazards, require_unchanged=files.require_unchanged)
         elif not (self.single_partition or self.partitioned) and self.mirrored is None:
             request = replace(request, combines_partitions="partition" in self._list_columns())
+        if self._follows_schemas():
+            request = replace(request, list_defaults=functools.partial(self._list_defaults, types, request))
         # Debezium sends every column, so one that its messages lack was renamed or dropped.
         omits_nulls = self.decoding.forms.get("value") != "debezium"
         return replace(
@@ -178,6 +183,9 @@ class KafkaRecords(RecordSource):
         column = self.decoding.settings.get(VALUE_COLUMN)
         return StatedSchema({column: stated.shape}) if column else stated
 
+    def _list_defaults(self, types: Types, decoded: Request) -> set[FieldPath]:
+        return {*decoded.list_defaults(), *self.describe_values(types).defaults}
+
     def _list_used_fields(self, types: Types | None) -> Shape:
         """Return the fields that the topic stores or the mapping reads, which a newer schema must not take away."""
         shapes = [_list_fields(convert_to_shape(getattr(types, side))) for side in SIDES] if types else []
@@ -189,14 +197,19 @@ class KafkaRecords(RecordSource):
         return functools.reduce(merge_shapes, shapes, VOID)
 
     def require_decodable(self, topics: Collection[str], types: Types) -> None:
-        """Apply `WireReader.require_decodable` to the messages of some Kafka topics, for a topic of these types."""
+        """Stop at `WireReader.find_encoded` in the messages of some Kafka topics, for a topic of these types."""
         for side in self.decoding.readers:
             subjects = {f"{topic}-{side}" for topic in topics}
             self._require_decodable(side, [use for use in self._find_uses(side) if use.subject in subjects], types)
 
     def _require_decodable(self, side: str, uses: Sequence[SchemaUse], types: Types) -> None:
         referenced = [path[0] for path in self.referenced]
-        self.decoding.readers[side].require_decodable(uses, self._list_used_fields(types), referenced)
+        hazard = self.decoding.readers[side].find_encoded(uses, self._list_used_fields(types), referenced)
+        if hazard is None:
+            return
+        if self.topic is None:
+            raise InvalidConfig(str(hazard), effect=NOTHING_WRITTEN, fix=hazard.fix, setting=READ_LOGICAL_TYPES)
+        apply_policy(self.topic, {hazard: 0})
 
     def _follows_schemas(self) -> bool:
         return self.decoding.settings.get(USE_LATEST) == "true" and "value" in self.decoding.readers

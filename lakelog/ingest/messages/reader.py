@@ -12,7 +12,7 @@ from lakelog.ingest.messages.parsing import MessageParser, SeveralValues, read_f
 from lakelog.ingest.messages.row_layout import RowLayout
 from lakelog.ingest.messages.tables import TableChoice
 from lakelog.ingest.messages.values import InvalidMessage
-from lakelog.model.changes import DELETE, SKIPPED, TOMBSTONE
+from lakelog.model.changes import DELETE, SKIPPED, STRAY_TOMBSTONE, TOMBSTONE
 
 
 class EventReader:
@@ -115,9 +115,5 @@ class EventReader:
                 f"value does not name its table, so the decode option table={self._choice.text} cannot choose it;"
                 " remove the option, or send the table name (add.fields=table in ExtractNewRecordState)"
             )
-        if event.key is not None:
-            self._warn(
-                "A tombstone that does not name its table was skipped. That is harmless if its delete event was loaded."
-                " If the messages are flattened, use delete.tombstone.handling.mode=rewrite."
-            )
+        self._warn(STRAY_TOMBSTONE)
         return False

@@ -2,11 +2,12 @@
 
 from __future__ import annotations
 
+import json
 from collections.abc import Collection
 from typing import TYPE_CHECKING, Any, NamedTuple
 
 from lakelog.ingest.columns import fold_name
-from lakelog.ingest.messages.events import NO_SCHEMA, ChangeEvent, Schema, TableName
+from lakelog.ingest.messages.events import NO_SCHEMA, ChangeEvent, Schema
 from lakelog.ingest.messages.format import MessageFormat
 from lakelog.ingest.messages.options import has_layout
 from lakelog.ingest.messages.values import (
@@ -17,7 +18,7 @@ from lakelog.ingest.messages.values import (
     UnavailableValue,
 )
 from lakelog.ingest.values.converter import Converter, index_fields
-from lakelog.model.changes import ABSENT_REMEDY, INSERTED, MAY_CHANGE_KEY, REKEYED
+from lakelog.model.changes import ABSENT_REMEDY, INSERTED, MAY_CHANGE_KEY, PARTIAL_INSERT, REKEYED, SCHEMA
 from lakelog.model.records import UNUSED_FIELD
 
 if TYPE_CHECKING:
@@ -54,7 +55,7 @@ class RowConverter:
         self._converters: dict[str, tuple[Schema | None, Converter]] = {}
         self._uses_row_key = False
         self._has_layout = has_layout(form.options.settings)
-        self._schemas: dict[TableName | None, Schema] = {}
+        self._marked_schema: Schema | None = None
 
     def convert_change(self, event: ChangeEvent) -> tuple[Any, Any, Any, list[str] | None, str | None]:
         """Convert an insert, an update or a snapshot row.
@@ -74,8 +75,10 @@ class RowConverter:
             return key, None, None, None, None
         if self._has_layout and type(event.key) is dict and type(row) is dict:
             self._require_same_key(event, row, key)
+        if event.schema is not self._marked_schema and not event.partial:
+            self._mark_schema(event.schema)
         if event.is_insert:
-            self._check_insert(absent or ())
+            self._mark_insert(absent or ())
         elif event.may_change_key:
             self._format.warn(MAY_CHANGE_KEY)
         previous_key = None if event.previous is None else self._convert_previous_key(event, row, key)
@@ -104,15 +107,21 @@ class RowConverter:
             if self._find_converter("row key", event)({name: repeated})[index] != key[index]:
                 raise InvalidMessage(KEY_DIFFERS.format(name))
 
-    def _check_insert(self, absent: Collection[str]) -> None:
+    def _mark_insert(self, absent: Collection[str]) -> None:
         self._format.warn(INSERTED)
-        names = [name for name in absent if name != UNUSED_FIELD]
-        if names and self._format.options.settings.get("absent.columns") != "null":
-            self._format.warn(
-                f"An insert lacks the column {names[0]}, which became NULL. Under binlog_row_image=MINIMAL, MySQL"
-                " omits columns that took their default: set it to FULL and bootstrap the table again. If such columns"
-                " are NULL, set the decode option absent.columns to null."
-            )
+        if any(name != UNUSED_FIELD for name in absent):
+            self._format.warn(PARTIAL_INSERT)
+
+    def _mark_schema(self, schema: Schema | None) -> None:
+        """Tell the append of a new schema's columns. The source sends no events for the rows that DDL changes."""
+        if schema and schema != self._marked_schema:
+            try:
+                fields = index_fields(schema)
+                defaults = {name: field.get("default") is not None for name, field in fields.items()}
+            except (AttributeError, KeyError, TypeError):
+                raise InvalidMessage("value has an invalid Kafka Connect schema") from None
+            self._format.warn(SCHEMA + json.dumps(defaults))
+        self._marked_schema = schema
 
     def convert_delete(self, event: ChangeEvent) -> tuple[Any, Any]:
         """Return the key of a delete or a tombstone, and the row that it carries."""
@@ -242,9 +251,6 @@ class RowConverter:
         else:
             try:
                 schema = self._respell_schema(given or NO_SCHEMA)
-                if side == "value" and schema:
-                    self._warn_of_schema_change(self._schemas.get(event.table), schema)
-                    self._schemas[event.table] = schema
                 if path == "key" and self._key_columns != self._key_names:
                     schema = index_fields(schema).get(self._key_columns[0], NO_SCHEMA)
                 factory = self._format.create_converters("key" if side == "key" else "value", given or NO_SCHEMA)
@@ -271,19 +277,6 @@ class RowConverter:
         if renamed is fields:
             return schema
         return {**schema, "fields": [{**field, "field": name} for name, field in renamed.items()]}
-
-    def _warn_of_schema_change(self, earlier: Schema | None, later: Schema) -> None:
-        """Warn of DDL that changed existing rows, for which the source sends no events."""
-        old = index_fields(earlier or later)
-        new = index_fields(later)
-        for name in self._value_names:
-            if name in old and name not in new:
-                effect = "was dropped in the source, but unchanged rows keep their value here"
-            elif name not in old and new.get(name, {}).get("default") is not None:
-                effect = "was added with a default in the source, but unchanged rows have NULL here"
-            else:
-                continue
-            self._format.warn(f"Column {name} {effect}. {self._format.snapshot_advice} to update them.")
 
 
 def _rename(row: dict[str, Any], renames: dict[str, str]) -> dict[str, Any]:

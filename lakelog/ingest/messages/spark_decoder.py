@@ -6,6 +6,7 @@ import functools
 import json
 from collections import Counter
 from collections.abc import Collection, Sequence
+from dataclasses import replace
 from typing import TYPE_CHECKING
 
 from lakelog.errors import InvalidConfig
@@ -21,7 +22,7 @@ from lakelog.ingest.request import CHANGED_AT, Request
 from lakelog.model import changes
 from lakelog.model.changes import CHANGE, DELETE, SKIPPED, SNAPSHOT, SNAPSHOT_END, TOMBSTONE, TRUNCATE, build_header_sql
 from lakelog.model.hazards import Hazard, select_tagged
-from lakelog.model.input_settings import tag_hazard
+from lakelog.model.input_settings import LOST_DELETE, tag_hazard
 from lakelog.model.mirroring import MirroredRanges
 from lakelog.model.origins import ChangeSummary, ServerProgress
 from lakelog.model.records import HEADERS, Types, build_schema, find_timestamp_problem, from_ms
@@ -33,6 +34,8 @@ from lakelog.storage.workarounds.arrow_schemas import to_arrow_schema
 if TYPE_CHECKING:
     from pyspark.sql import Column, DataFrame, Row
 
+MARKS_SQL = "coalesce(split(notices, '\\n'), array())"
+STRAY_TOMBSTONES = "Skipped tombstones that do not name their row or their table. The deletes have their own events."
 # The aggregates from which `list_progress` reads the progress of a group of records.
 PROGRESS_SQL = (
     "max(position) AS position",
@@ -105,7 +108,7 @@ def decode_messages(
         *("src", "block", "line", "key", "value", "timestamp", "problem", "raw", "event", "notices", "unavailable"),
         *("origin", "position", "committed_at"),
         f"changed_at * 1000 AS {CHANGED_AT}",
-        f"{_build_headers_sql()} AS headers",
+        f"{_build_headers_sql(read_at)} AS headers",
         f"if(committed_at IS NULL, NULL, greatest(committed_at, {read_at})) AS seen_at",
         "if(value IS NULL, NULL, coalesce(absent, array())) AS absent",
         "monotonically_increasing_id() AS row_order",
@@ -117,19 +120,23 @@ def decode_messages(
     events = _list_events(groups)
     warnings = _count_warnings(groups, TableChoice(settings.get("table", "")))
     hazards = _take_hazards(warnings)
-    if warnings.pop(changes.REKEYED, 0):
-        events.add(changes.REKEYED)
-    if warnings.pop(changes.INSERTED, 0):
-        events.add(changes.INSERTED)
-        rows = rows.withColumn("is_insert", F.array_contains(F.split("notices", "\n"), changes.INSERTED))
-    if warnings.pop(changes.MAY_CHANGE_KEY, 0):
-        is_update = F.array_contains(F.split("notices", "\n"), changes.MAY_CHANGE_KEY).eqNullSafe(True)
+    marks = _take_marks(warnings, groups)
+    if stray := marks.get(changes.STRAY_TOMBSTONE):
+        if form.may_omit_deletes and (changes.ONLY_TOMBSTONES in marks or changes.DELETE_EVENTS not in marks):
+            hazards += (_describe_lost_deletes(stray),)
+        else:
+            warnings[STRAY_TOMBSTONES] = stray
+    if form.has_changes and (marks or hazards):
+        rows = rows.withColumn("marks", F.expr(MARKS_SQL))
+    if changes.MAY_CHANGE_KEY in marks:
+        is_update = F.array_contains("marks", changes.MAY_CHANGE_KEY)
         # `checks.key_updates` reads this column.
         rows = rows.withColumn("is_update", F.when(F.col("event").isin(CHANGE, SNAPSHOT), is_update))
+    reached, is_rewound = _find_last_positions(groups, lines=lines)
+    if is_rewound:
+        events.add(changes.REWOUND)
     if settings.get("truncate.handling.mode") == "delete":
         events.add(changes.TRUNCATING)
-    if not is_mirror and "timestamp.field" not in settings:
-        events.add(changes.CONNECTOR_TIME)
     # Like a TRUNCATE, the end of a snapshot stays as a row until `resolve_changes` replaces it with tombstones.
     dropped = {SKIPPED, SNAPSHOT_END} if is_mirror or settings.get("snapshot.missing.keys") == "keep" else {SKIPPED}
     if not events.isdisjoint(dropped):
@@ -144,13 +151,16 @@ def decode_messages(
             ),
         }
     )
+    schemas = [json.loads(mark.removeprefix(changes.SCHEMA)) for mark in marks if mark.startswith(changes.SCHEMA)]
+    summary = replace(_summarize_origins(groups, options), marks=frozenset(marks), schemas=schemas, reached=reached)
     return Request(
         rows.drop("notices", "position"),
         repeatable=True,
         warnings=warnings,
         hazards=hazards,
         events=frozenset(events if form.has_changes else ()),
-        changes=_summarize_origins(groups, options) if form.has_changes else None,
+        changes=summary if form.has_changes else None,
+        list_defaults=lambda: {(name,) for schema in schemas for name in schema if schema[name]},
     )
 
 
@@ -170,8 +180,21 @@ def _limit_source_times(read_at: str) -> dict[str, Column]:
 def _summarize(rows: DataFrame) -> list[Row]:
     """Count the records of each kind and origin, and find how far their positions reach."""
     flags = ("problem IS NULL AS valid", "position IS NULL AS unpositioned", "unavailable IS NOT NULL AS incomplete")
-    groups = rows.groupBy("event", "origin", "notices", *map(F.expr, flags))
-    return groups.agg(F.expr("count(*) AS records"), *map(F.expr, PROGRESS_SQL)).collect()
+    groups = rows.groupBy("src", "block", "event", "origin", "notices", *map(F.expr, flags))
+    totals = ("count(*) AS records", "max(row_order) AS last_order", "max_by(position, row_order) AS last_position")
+    return groups.agg(*map(F.expr, (*totals, *PROGRESS_SQL))).collect()
+
+
+def _find_last_positions(groups: Sequence[Row], *, lines: bool) -> tuple[int | None, bool]:
+    """Return `ChangeSummary.reached`, and whether the files or a Kafka partition end within a redelivery."""
+    last: dict[str, int] = {}
+    highest: dict[str, int] = {}
+    streamed = [group for group in groups if group["event"] in (CHANGE, DELETE) and not group["unpositioned"]]
+    for group in sorted(streamed, key=lambda group: (group["src"].encode(), group["block"], group["last_order"])):
+        stream = "" if lines else group["src"]
+        last[stream] = group["last_position"]
+        highest[stream] = max(group["position"], highest.get(stream, 0))
+    return min(last.values(), default=None), last != highest
 
 
 def list_progress(group: Row) -> list[ServerProgress]:
@@ -189,6 +212,8 @@ def _list_events(groups: Sequence[Row]) -> set[str]:
                 events.add(changes.UNAVAILABLE)
             if group["event"] == TRUNCATE and group["unpositioned"]:
                 events.add(changes.UNPOSITIONED_TRUNCATE)
+            if group["event"] == SNAPSHOT_END and group["unpositioned"]:
+                events.add(changes.UNPOSITIONED_END)
             if group["event"] in (CHANGE, DELETE):
                 events.add(changes.UNPOSITIONED if group["unpositioned"] else changes.POSITIONED)
     return events
@@ -201,6 +226,25 @@ def _take_hazards(warnings: dict[str, int]) -> tuple[Hazard, ...]:
         del warnings[tag_hazard(hazard.kind, hazard)]
         hazard.fix = f"This concerns {format_count(count, 'message')}."
     return tuple(hazards)
+
+
+def _take_marks(warnings: dict[str, int], groups: Sequence[Row]) -> dict[str, int]:
+    """Remove the marks from the warnings, and return them with those of invalid records."""
+    marks = {text: warnings.pop(text) for text in list(warnings) if text.startswith(changes.MARK)}
+    for group in groups:
+        if not group["valid"] and group["notices"]:
+            marks |= {text: 0 for text in group["notices"].split("\n") if text.startswith(changes.STREAM_MARK)}
+    return marks
+
+
+def _describe_lost_deletes(count: int) -> Hazard:
+    return Hazard(
+        f"The messages have {format_count(count, 'tombstone')} without a key or a table, and no sign of delete events,"
+        " so a deleted row would stay.",
+        kind=LOST_DELETE,
+        fix="Flatten with delete.tombstone.handling.mode=rewrite, or include the message keys and keep each table in"
+        " a stream of its own, without the decode option table.",
+    )
 
 
 def _count_warnings(groups: Sequence[Row], choice: TableChoice) -> dict[str, int]:
@@ -222,7 +266,7 @@ def _summarize_origins(groups: Sequence[Row], options: DecodeOptions) -> ChangeS
     return ChangeSummary(options.settings, origins, records=sum(group["records"] for group in groups))
 
 
-def _build_headers_sql() -> str:
+def _build_headers_sql(read_at: str) -> str:
     """Return SQL that adds the origin and the log position to a message's own headers."""
     position = build_header_sql(changes.POSITION_HEADER, "position")
     logged = build_header_sql(changes.LOGGED_HEADER, "logged_at")
@@ -231,11 +275,16 @@ def _build_headers_sql() -> str:
     snapshot = build_header_sql(changes.SNAPSHOT_HEADER, "position")
     # A TRUNCATE locks its table, so the place where it was logged separates the changes before it from those after.
     truncate = build_header_sql(changes.TRUNCATE_HEADER, "coalesce(logged_at, position)")
+    read = f"coalesce({read_at}, kafka_ms, unix_millis(current_timestamp()))"
+    loaded = build_header_sql(changes.LOADED_HEADER, read)
+    started = build_header_sql(changes.STARTED_HEADER, read)
     origin = (
         f"if(origin IS NULL, array(), array(named_struct('key', '{changes.ORIGIN_HEADER}', 'value', binary(origin))))"
     )
     return (
-        f"if(position IS NULL AND origin IS NULL AND size(headers) = 0, NULL, concat(headers, {origin}, CASE"
+        f"if(position IS NULL AND origin IS NULL AND size(headers) = 0 AND event != '{SNAPSHOT}', NULL,"
+        f" concat(headers, {origin}, CASE WHEN position IS NULL AND event = '{SNAPSHOT}'"
+        f" THEN if(contains(notices, '{changes.SNAPSHOT_START}'), array({loaded}, {started}), array({loaded}))"
         " WHEN position IS NULL THEN array()"
         f" WHEN event IN ('{SNAPSHOT}', '{SNAPSHOT_END}') THEN array({lowest}, {snapshot})"
         f" WHEN event = '{TRUNCATE}' THEN array({truncate})"

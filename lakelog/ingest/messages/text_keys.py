@@ -7,6 +7,7 @@ from typing import TYPE_CHECKING, Any
 from lakelog.ingest.messages.values import ENCODED_KEY_PROBLEM, KEY_DIFFERS
 from lakelog.ingest.values.conversion import convert_column
 from lakelog.ingest.values.variant import convert_variant
+from lakelog.model.input_settings import OTHER_KEY, tag_hazard
 from lakelog.model.spark_functions import F
 
 if TYPE_CHECKING:
@@ -15,9 +16,11 @@ if TYPE_CHECKING:
 
 # The start of a JSON object, or of a message from a Schema Registry serializer.
 ENCODED_KEY = r"^(\s*\{|\x00|\x01)"
-OTHER_KEY_WARNING = (
-    "The message's key differs from the value's {0}, so its tombstone will miss the row. Set the decode option"
-    " key.identifies.row to true to reject such messages, or to false if the message's key is not the row's key."
+OTHER_KEY_WARNING = tag_hazard(
+    OTHER_KEY,
+    "The message's key differs from the value's {0}, so its tombstone would miss the row, or delete another. Set the"
+    " decode option key.identifies.row to true to reject such messages, or to false if the message's key is not the"
+    " row's key.",
 )
 
 

@@ -11,7 +11,7 @@ from collections.abc import Collection, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field
 from typing import TYPE_CHECKING
 
-from lakelog.errors import NOTHING_WRITTEN, InvalidConfig
+from lakelog.errors import InvalidConfig
 from lakelog.ingest.messages import (
     avro,
     avro_schemas,
@@ -32,7 +32,9 @@ from lakelog.ingest.messages.shapes import VOID, Shape
 from lakelog.ingest.messages.spark_decoder import ship_decoder
 from lakelog.ingest.messages.stated import StatedSchema, combine_schemas
 from lakelog.ingest.messages.values import NANOSECOND_OPTION
+from lakelog.model.hazards import Hazard
 from lakelog.model.hints import spell_option
+from lakelog.model.input_settings import ENCODED_COLUMN
 from lakelog.model.spark_functions import F
 
 if TYPE_CHECKING:
@@ -142,7 +144,7 @@ class WireReader:
 
     With ``truncates``, a registered Protobuf schema's timestamps are cut to microseconds. With ``resolves``, Avro
     records get the fields of the latest schema. The methods' ``columns`` are the topic's; see `avro_schemas.resolve`.
-    ``reads_logical`` is the option ``logical.types``, or None if it is not set. See `require_decodable`.
+    ``reads_logical`` is the option ``logical.types``, or None if it is not set. See `find_encoded`.
     """
 
     form: str
@@ -235,24 +237,25 @@ class WireReader:
                 stated.append(StatedSchema(reader.form))
         return combine_schemas(map(logical_types.state_decoded, stated) if self._decodes_logical else stated)
 
-    def require_decodable(self, uses: Sequence[SchemaUse], columns: Shape, referenced: Collection[str] = ()) -> None:
-        """Raise `InvalidConfig` if ``logical.types`` is not set, and the topic may hold or expect encoded values.
+    def find_encoded(self, uses: Sequence[SchemaUse], columns: Shape, referenced: Collection[str]) -> Hazard | None:
+        """Return a hazard if ``logical.types`` is not set, and the topic may hold or expect encoded values.
 
         Decoding would mix both forms in one column, and give a key a second row.
         """
         if self.reads_logical is not None:
-            return
+            return None
         stated = combine_schemas(self._load(uses, columns).describe_connect_schemas().values())
-        if names := logical_types.list_encoded_columns(stated, columns, referenced, is_change=self.form == "debezium"):
-            raise InvalidConfig(
-                f"Kafka Connect encodes {', '.join(names)}: decimals and bytes in base64, and dates and times as"
-                " numbers. The topic's types or its mapping may rely on that form.",
-                effect=NOTHING_WRITTEN,
-                fix=f"To keep the encoded values, set the decode option {READ_LOGICAL_TYPES}=false. If the topic has"
-                " none, set it to true. To convert a topic that has some, repeat init with"
-                f" {spell_option('replace')}.",
-                setting=READ_LOGICAL_TYPES,
-            )
+        names = logical_types.list_encoded_columns(stated, columns, referenced, is_change=self.form == "debezium")
+        if not names:
+            return None
+        return Hazard(
+            f"Kafka Connect encodes {', '.join(names)}: decimals and bytes in base64, and dates and times as numbers."
+            " The topic's types or its mapping may rely on that form, but this load would decode them.",
+            kind=ENCODED_COLUMN,
+            fix=f"To keep the encoded values, set the decode option {READ_LOGICAL_TYPES}=false. If the topic has none,"
+            f" set it to true. To convert a topic that has some, repeat init with {spell_option('replace')}.",
+            always_stops=True,
+        )
 
     @property
     def _decodes_logical(self) -> bool:

@@ -24,8 +24,8 @@ from lakelog.storage.statement import plan_once
 if TYPE_CHECKING:
     from pyspark.sql import Column, DataFrame, Row
 
-# The column that marks deletes without a version, if the ordering rule has barriers.
-BARRIER = "is_barrier"
+# The column that marks deletes without a version, if a header or a column orders the topic.
+UNVERSIONED = "is_unversioned_delete"
 
 
 def collect_groups(rows: DataFrame, now: int, rules: RowRules | None = None) -> list[Row]:
@@ -36,6 +36,7 @@ def collect_groups(rows: DataFrame, now: int, rules: RowRules | None = None) -> 
     accepted = F.lit(True) if rules is None or not rules.quarantine else screening.is_accepted(rules)
     order = F.when(accepted, F.col("row_order"))
     task = F.shiftright("row_order", 33).alias("task")
+    is_unversioned = F.col(UNVERSIONED) if UNVERSIONED in rows.columns else F.lit(False)
     # Warnings divide the groups further. To aggregate a string, Spark would sort all rows.
     groups = rows.groupBy("src", "block", task, "partition", *list_warning_columns(rows)).agg(
         F.count(order).alias("records"),
@@ -51,7 +52,7 @@ def collect_groups(rows: DataFrame, now: int, rules: RowRules | None = None) -> 
         F.count_if(is_file_problem()).alias("of_files"),
         F.count_if(F.col("expected_offset") > UNCONDITIONAL).alias("conditional"),
         F.count_if(F.col("expected_offset") < UNCONDITIONAL).alias("below"),
-        F.count_if(F.col(BARRIER) & accepted if BARRIER in rows.columns else F.lit(False)).alias("barriers"),
+        F.count_if(is_unversioned & accepted).alias("unversioned"),
         *[F.struct(F.bit_and(name), F.count(name)).alias(name) for name in list_masks(rows)],
         *[F.count(name).alias(name) for name in list_suspects(rows)],
         *([] if rules is None else [*rules.counts(), F.count_if(~screening.is_accepted(rules)).alias("aside")]),

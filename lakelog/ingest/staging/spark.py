@@ -13,7 +13,7 @@ from lakelog.ingest.inputs.opening import ORDER
 from lakelog.ingest.request import REST_OF_FILE, Request, list_warning_columns
 from lakelog.ingest.staging import screening
 from lakelog.ingest.staging.groups import (
-    BARRIER,
+    UNVERSIONED,
     collect_groups,
     compute_positions,
     count_tagged_hazards,
@@ -154,7 +154,7 @@ class Batch:
         assumed: Whether blocking rules are deferred to the write. If a record fails one, the write fails with
             SOURCE_CHANGED or with the rule's own error.
         warnings: The number of records that each warning affects.
-        barriers: The number of deletes without a version, if the ordering rule has barriers.
+        unversioned_deletes: The number of deletes without a version, if a header or a column orders the topic.
     """
 
     rows: DataFrame
@@ -166,7 +166,7 @@ class Batch:
     screening: Screening | None = None
     assumed: bool = False
     warnings: Mapping[str, int] = field(default_factory=dict)
-    barriers: int = 0
+    unversioned_deletes: int = 0
 
     def with_positions(self) -> DataFrame:
         """Return the rows with their position in the request (``record``) and in their partition (``position``)."""
@@ -211,8 +211,8 @@ def stage_request(
     checked = log.config.flag("check.expected.offsets")
     suspects = [column.alias(name) for name, column in build_suspects(log, request, now).items()]
     rows = validate_records(log, prepare_checks(log, request), now, keep=suspects)
-    if log.rule.barriers:
-        rows = rows.withColumn(BARRIER, log.rule.is_barrier())
+    if log.rule.strategy in ("header", "column"):
+        rows = rows.withColumn(UNVERSIONED, F.col("tombstone") & log.rule.version().isNull())
     deferred: RowRules | None = None
     if rules is not None and assume and request.repeatable:
         rules, deferred = rules.split_by_effect()
@@ -340,7 +340,7 @@ def _build_batch(rows: DataFrame, groups: list[Row], renumbered: Mapping[Group, 
         sum(row[count_column] for row in groups),
         sum(row["conditional"] for row in groups),
         warnings=count_warnings(rows, groups),
-        barriers=sum(row["barriers"] for row in groups),
+        unversioned_deletes=sum(row["unversioned"] for row in groups),
     )
 
 

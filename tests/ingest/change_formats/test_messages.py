@@ -20,7 +20,7 @@ from lakelog.ingest.messages.kafka import derive_topic
 from lakelog.ingest.messages.options import DecodeOptions
 from lakelog.ingest.messages.shapes import convert_to_type
 from lakelog.ingest.messages.spark_decoder import ship_decoder
-from lakelog.model.changes import POSITION_ORDERING
+from lakelog.model.changes import POSITION_ORDERING, UNAPPLIED
 from tests.ingest.debezium.captures import decode_lines
 
 DATA = Path(__file__).parents[2] / "data" / "change-formats"
@@ -317,7 +317,7 @@ def test_mongodb_update_without_its_document():
     description = {"updatedFields": '{"seats": 5, "engine.size": 2}', "removedFields": ["colour"]}
     (record,) = decode("mongodb", [build_mongodb("u", None, updateDescription=description)], VAN | {"colour": "string"})
     assert (record["value"]["seats"], record["absent"], record["unavailable"]) == (5, ["name"], "name")
-    assert "capture.mode=change_streams_update_full" in record["warnings"]
+    assert record["marks"] == [f'{UNAPPLIED}"engine"']
 
 
 def test_snapshot_rows():

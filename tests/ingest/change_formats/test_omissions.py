@@ -5,7 +5,7 @@ import json
 import pytest
 
 from lakelog import InvalidRequest
-from lakelog.model.changes import POSITION_ORDERING
+from lakelog.model.changes import PARTIAL_INSERT, POSITION_ORDERING
 from tests.ingest.change_formats.test_messages import build_maxwell, build_ogg, decode
 
 START = 1770000000
@@ -39,17 +39,10 @@ def read_rows(topic):
     return sorted(map(tuple, topic.latest().select("id", "name").collect()))
 
 
-@pytest.mark.parametrize(
-    ("row", "options", "warns"),
-    [
-        ({"name": "A"}, {}, True),
-        ({"name": "A", "seats": None}, {}, False),
-        ({"name": "A"}, {"absent_columns": "null"}, False),
-    ],
-)
-def test_minimal_insert_is_reported(row, options, warns):
-    (record,) = decode("maxwell", [build_maxwell("insert", {"id": 1, **row})], **options)
-    assert ("An insert lacks the column seats" in record["warnings"]) == warns
+@pytest.mark.parametrize(("row", "is_partial"), [({"name": "A"}, True), ({"name": "A", "seats": None}, False)])
+def test_minimal_insert_is_marked(row, is_partial):
+    (record,) = decode("maxwell", [build_maxwell("insert", {"id": 1, **row})])
+    assert (PARTIAL_INSERT in record["marks"]) == is_partial
 
 
 @pytest.mark.long

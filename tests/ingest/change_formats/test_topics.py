@@ -153,8 +153,8 @@ def test_maxwell_capture_equals_mysql(lake, tmp_path):
 
 
 @pytest.mark.long
-def test_dms_update_of_an_unknown_key_warns_unless_it_has_a_before_image(lake, tmp_path):
-    changes = [("load", 1, {}), ("update", 1, {}), ("update", 2, {"before": {"id": 1}}), ("update", 3, {})]
+def test_dms_update_of_an_unknown_key_warns_without_a_full_load_unless_it_has_a_before_image(lake, tmp_path):
+    changes = [("insert", 1, {}), ("update", 1, {}), ("update", 2, {"before": {"id": 1}}), ("update", 3, {})]
     messages = [
         {"data": {"id": key, "name": "Ace"}, "metadata": {"operation": kind}, **rest} for kind, key, rest in changes
     ]

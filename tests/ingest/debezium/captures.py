@@ -15,6 +15,7 @@ from lakelog.ingest.messages.formats import FORMATS
 from lakelog.ingest.messages.kafka import KafkaRecords
 from lakelog.ingest.messages.options import DecodeOptions
 from lakelog.ingest.messages.shapes import convert_to_type
+from lakelog.model.changes import MARK
 
 DATA = Path(__file__).parents[2] / "data" / "debezium"
 SCENARIOS = json.loads(lzma.decompress((DATA / "scenarios.json.xz").read_bytes()))
@@ -37,7 +38,6 @@ OPTIONS = {
 REMEDIES = {
     "add_column_default": "Run a Debezium incremental snapshot",
     "drop_column": "Run a Debezium incremental snapshot",
-    "redelivery_partial_by_column": "compaction.strategy.header=source.position",
 }
 # Debezium sends one large array of these scenarios as NULL instead of a placeholder.
 TOAST_TYPES = [name for name in SCENARIOS if name.startswith("toast_types")]
@@ -84,7 +84,9 @@ def decode_lines(lines, key, value, options=None, ignore_unknown=False):
         text = line if isinstance(line, str) else json.dumps(line)
         for fields in decoder.decode(None, text.encode()):
             record = dict(zip(RECORD_FIELDS, fields, strict=True))
-            record["warnings"] = record.pop("notices")
+            notices = (record.pop("notices") or "").split("\n")
+            record["marks"] = [text for text in notices if text.startswith(MARK)]
+            record["warnings"] = "\n".join(text for text in notices if not text.startswith(MARK)) or None
             for side, data_type in types.items():
                 (record[side],) = pyarrow.array([record[side]], to_arrow_type(data_type, timezone="UTC")).to_pylist()
             if record["event"] != "snapshot end":

@@ -3,6 +3,9 @@
 import itertools
 import json
 
+import pytest
+
+from lakelog import InvalidRequest
 from lakelog.model.changes import POSITION_ORDERING
 
 # Before the clock of the tests.
@@ -41,6 +44,37 @@ def write_lines(folder, *messages):
 
 def create_vans(lake, name="vans", key="id BIGINT", value="name STRING", **config):
     return lake.create_topic(name, key=key, value=value, settings={**POSITION_ORDERING, **config})
+
+
+class Stream:
+    """A published topic that follows a folder of messages."""
+
+    def __init__(self, lake, folder, value="name STRING", form="debezium", **config):
+        self.lake = lake
+        self.folder = folder / "in"
+        self.folder.mkdir()
+        self.form = form
+        self.topic = create_vans(lake, value=value, **{"publish.table": "true", **config})
+
+    def send(self, *messages):
+        write_lines(self.folder, *messages)
+
+    def run(self, options=None, **settings):
+        decode = {"key": self.form, "value": self.form, **(options or {})}
+        self.lake.run(
+            {"topics": {"vans": {"sources": [{"directory": str(self.folder), "decode": decode, **settings}]}}}
+        )
+        return self.read()
+
+    def stop(self, pattern, options=None, **settings):
+        """Expect the run to stop, and return the ids of its hazards."""
+        with pytest.raises(InvalidRequest, match=pattern) as stopped:
+            self.run(options, **settings)
+        return stopped.value.details["accept"]
+
+    def read(self, column="name"):
+        rows = self.lake.spark.read.format("delta").load(f"{self.lake.root}/vans/published")
+        return dict(rows.select("id", column).collect())
 
 
 def append(topic, folder, *messages, options=None, **arguments):

@@ -21,11 +21,17 @@ from lakelog.ingest.messages.options import DecodeOptions
 from lakelog.ingest.messages.shapes import convert_to_type, merge_shapes
 from lakelog.ingest.messages.spark_decoder import ship_decoder
 from lakelog.ingest.messages.types import TypeCollector
-from lakelog.model.changes import POSITION_ORDERING
+from lakelog.model.changes import (
+    DELETE_EVENTS,
+    ONLY_TOMBSTONES,
+    POSITION_ORDERING,
+    SCHEMA,
+    STRAY_TOMBSTONE,
+    UNSEQUENCED,
+)
 from tests.ingest.debezium.captures import (
     MYSQL,
     OPTIONS,
-    REMEDIES,
     REPLICABLE,
     SCENARIOS,
     TOAST_TYPES,
@@ -76,8 +82,8 @@ def test_captures_decode_to_the_rows_of_postgresql(name, monkeypatch):
     records = decode_scenario(name, OPTIONS.get(name))
     assert fold(records) == read_expected(name)
     # Two flattened captures have an LSN, but not the sequence that gives commit order.
-    expected = ["Flattened inserts have no source.sequence"] if name.startswith("flattened_") else []
-    assert [record["warnings"].split(",")[0] for record in records if record["warnings"]] == expected
+    assert sum(UNSEQUENCED in record["marks"] for record in records) == name.startswith("flattened_")
+    assert not any(record["warnings"] for record in records)
     monkeypatch.setitem(sys.modules, "msgspec", None)
     assert decode_scenario(name, OPTIONS.get(name)) == records
 
@@ -102,15 +108,28 @@ def test_mysql_capture_survives_redelivery():
     assert ["\t".join(map(format_cell, row.values())) for row in rows] == MYSQL["expected"].splitlines()
 
 
-def test_delete_that_is_lost_with_its_key_gets_a_warning():
-    record = decode_scenario("flattened", lines=list_values("flattened"))[5]
-    assert "delete.tombstone.handling.mode=rewrite" in record["warnings"]
+def test_delete_that_is_lost_with_its_key_is_marked():
+    records = decode_scenario("flattened", lines=list_values("flattened"))
+    assert (records[0]["marks"][0], records[5]["marks"]) == (ONLY_TOMBSTONES, [STRAY_TOMBSTONE])
 
 
-# Warnings about ordering need a topic, and are checked in test_scenarios.py.
-@pytest.mark.parametrize("name", [name for name in (*OPTIONS, *REMEDIES) if not name.startswith("redelivery")])
+@pytest.mark.parametrize(
+    ("name", "expected"),
+    [("add_column_default", [None, True]), ("drop_column", [False, None]), ("add_column", [None, False])],
+)
+def test_each_schema_is_marked_once(name, expected):
+    marks = [mark for record in decode_scenario(name) for mark in record["marks"] if mark.startswith(SCHEMA)]
+    assert [json.loads(mark.removeprefix(SCHEMA)).get("val") for mark in marks] == expected
+
+
+def test_invalid_message_keeps_the_marks_of_its_stream():
+    (record,) = decode_lines([build_change("c", "x", 1)], {"id": "long"}, {"status": "string"})
+    assert record["problem"] and record["marks"] == [DELETE_EVENTS]
+
+
+@pytest.mark.parametrize("name", [name for name in OPTIONS if not name.startswith("redelivery")])
 def test_error_or_warning_names_the_remedy(name):
-    remedy = REMEDIES.get(name) or next(iter(OPTIONS[name]))
+    remedy = next(iter(OPTIONS[name]))
     assert any(remedy in (record["problem"] or record["warnings"] or "") for record in decode_scenario(name))
 
 

@@ -9,7 +9,7 @@ from lakelog.ingest.messages.decoding import Decoding
 from lakelog.ingest.messages.events import TableName
 from lakelog.ingest.messages.kafka import collect_sample, derive_topic, describe_table
 from lakelog.ingest.messages.tables import TableChoice, format_origin, parse_origin
-from lakelog.model.changes import POSITION_ORDERING
+from lakelog.model.changes import POSITION_ORDERING, STRAY_TOMBSTONE
 from lakelog.model.origins import Restart, ServerProgress, find_overtaken, format_restarts, parse_restarts
 from tests.ingest.debezium.captures import CONCURRENT, decode_lines
 from tests.ingest.debezium.streams import build_event, mysql, postgresql, van
@@ -66,7 +66,7 @@ def test_tombstone_belongs_to_the_table_of_its_delete():
     tombstone = {"key": {"id": 1}, "value": None}
     records = decode_lines([deletes[0], tombstone, deletes[1], tombstone, tombstone], KEY, VALUE, {"table": "vans"})
     assert summarize(records) == [("delete", 1), ("delete", 1), ("skip",), ("skip",), ("skip",)]
-    assert [bool(record["warnings"]) for record in records] == [False] * 4 + [True]
+    assert [STRAY_TOMBSTONE in record["marks"] for record in records] == [False] * 4 + [True]
 
 
 def test_table_cannot_be_chosen_if_messages_name_none():
@@ -151,7 +151,6 @@ def test_named_log_position_is_raised_to_commit_order():
     [
         (CONCURRENT["shop.public.orders"], {}, "value.converter.replace.null.with.default=false"),
         (CONCURRENT["shop.public.orders"], {"replace.null.with.default": False}, ""),
-        (CONCURRENT["flat.public.orders"], {"replace.null.with.default": False}, "Add source.sequence"),
         (CONCURRENT["flat.public.tr"], {"truncate.handling.mode": "delete"}, "drops TRUNCATE events"),
         ([mysql("c", {"id": 1}, 2**32 - 900)], {}, "positions wrap around"),
     ],

@@ -7,33 +7,9 @@ from pathlib import Path
 import pytest
 
 from lakelog import InvalidRequest
-from tests.ingest.debezium.streams import create_vans, mysql, postgresql, van, write_lines
+from tests.ingest.debezium.streams import Stream, mysql, postgresql, van, write_lines
 
 pytestmark = pytest.mark.long
-
-
-class Stream:
-    """A published topic that follows a folder of messages."""
-
-    def __init__(self, lake, folder, value="name STRING"):
-        self.lake = lake
-        self.folder = folder / "in"
-        self.folder.mkdir()
-        self.topic = create_vans(lake, value=value, **{"publish.table": "true"})
-
-    def send(self, *messages):
-        write_lines(self.folder, *messages)
-
-    def run(self, options=None, **settings):
-        decode = {"key": "debezium", "value": "debezium", **(options or {})}
-        self.lake.run(
-            {"topics": {"vans": {"sources": [{"directory": str(self.folder), "decode": decode, **settings}]}}}
-        )
-        return self.read()
-
-    def read(self):
-        rows = self.lake.spark.read.format("delta").load(f"{self.lake.root}/vans/published")
-        return dict(rows.select("id", "name").collect())
 
 
 def test_a_new_snapshot_that_lacks_a_key(lake, tmp_path):

@@ -8,6 +8,7 @@ from datetime import date
 import pytest
 
 from lakelog import InvalidRecords
+from lakelog.checks.cdc_order import REDELIVERED
 from lakelog.ingest.files.lines import read_lines
 from lakelog.ingest.messages.decoding import Decoding
 from lakelog.ingest.messages.kafka import KafkaRecords
@@ -15,7 +16,6 @@ from lakelog.model.changes import POSITION_ORDERING, SNAPSHOT_END
 from lakelog.model.records import Types, parse_declared_type
 from tests.ingest.debezium.captures import (
     OPTIONS,
-    REMEDIES,
     REPLICABLE,
     SCENARIOS,
     build_change,
@@ -97,7 +97,7 @@ def read_statuses(topic):
 @pytest.mark.long
 def test_scenarios_equal_postgresql_under_position_ordering(lake):
     names = [name for name in REPLICABLE if name not in OPTIONS]
-    assert_replicated(lake, [*names, "redelivery_partial_by_column"], POSITION_ORDERING)
+    assert_replicated(lake, names, POSITION_ORDERING)
 
 
 @pytest.mark.long
@@ -105,7 +105,8 @@ def test_scenarios_equal_postgresql_under_position_ordering(lake):
 def test_scenarios_equal_postgresql_under_their_own_ordering(lake, rule):
     names = [name for name in REPLICABLE if SCENARIOS[name]["config"] == RULES[rule] and name != "truncate"]
     warnings = assert_replicated(lake, names, RULES[rule])
-    assert (REMEDIES["redelivery_partial_by_column"] in warnings) == (rule in ("column", "timestamp"))
+    if rule != "offset":
+        assert (REDELIVERED in warnings) == (rule != "header")
 
 
 @pytest.mark.long
@@ -114,7 +115,7 @@ def test_scenarios_equal_postgresql_under_their_own_ordering(lake, rule):
 @pytest.mark.required
 def test_tombstone_in_a_later_batch_ranks_with_its_delete(lake, rule, size, monkeypatch):
     if size == "large":
-        monkeypatch.setattr("lakelog.checks.cdc.BROADCAST_MAX_ROWS", 0)
+        monkeypatch.setattr("lakelog.checks.cdc_history.BROADCAST_MAX_ROWS", 0)
     topic = create_topic(lake, rule)
     messages = [json.loads(line) for line in SCENARIOS["reinsert_noschema"]["lines"]]
     topic.append(build_records(lake.spark, [*messages[:6], build_change("c", 1, 5)]))

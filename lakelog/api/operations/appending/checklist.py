@@ -10,7 +10,7 @@ from collections.abc import Sequence
 from typing import TYPE_CHECKING
 
 from lakelog.api.binding.context import TopicContext
-from lakelog.checks import adopted_keys, erased_native, redelivery, revivals, source_times
+from lakelog.checks import adopted_keys, erased_native, redelivery, revivals, source_times, unversioned_deletes
 from lakelog.checks.check import AppendCheck, Attempt, Checklist, Input
 from lakelog.checks.dropped_deletes import flag_dropped_deletes
 from lakelog.checks.erased_records import ErasureRule
@@ -342,9 +342,10 @@ def _flag_revivals(attempt: Attempt, batch: Batch) -> dict[str, int]:
     opened = attempt.input.opened
     # A key that is back in a table of current rows is live, whatever its version.
     is_doubtful = _may_be_redelivered(attempt) and not (isinstance(opened, TransformedInput) and opened.is_current)
-    if (had_barriers or batch.barriers) and is_doubtful and not log.config.flag(SKIP_OLDER):
+    has_barriers = log.rule.barriers and batch.unversioned_deletes > 0
+    if (had_barriers or has_barriers) and is_doubtful and not log.config.flag(SKIP_OLDER):
         warnings = revivals.check_batch(log, batch, attempt.end, is_shared=attempt.options.is_shared)
-    if batch.barriers and not had_barriers:
+    if has_barriers and not had_barriers:
         redelivery.enable_check(log, HAS_BARRIERS)
     return warnings
 
@@ -363,6 +364,13 @@ REVIVED_KEYS = AppendCheck(
     on_batch=_flag_revivals,
     natively=_leave_barriers_to_spark,
     new_properties=_mark_barriers,
+)
+# Stops if a delete loses because it has no version.
+UNVERSIONED_DELETES = AppendCheck(
+    name="unversioned_deletes",
+    applies=lambda attempt: unversioned_deletes.is_wanted(attempt.log),
+    on_batch=lambda attempt, batch: unversioned_deletes.check_batch(attempt.log, batch),
+    natively=lambda attempt, records: unversioned_deletes.check_native_records(attempt.log, records),
 )
 
 
@@ -397,6 +405,7 @@ CHECKS = Checklist(
         ERASED_IN_DUMP,
         SOFT_DELETES,
         REVIVED_KEYS,
+        UNVERSIONED_DELETES,
         SPLIT_KEYS,
     )
 )

@@ -11,6 +11,8 @@ from lakelog.api.operations.topics.configuration import require_publishable
 from lakelog.checks.cdc import resolve_changes
 from lakelog.checks.check import Rewrite
 from lakelog.checks.known_keys import find_unused_columns, read_known_keys
+from lakelog.checks.source_columns import flag_outdated_rows
+from lakelog.checks.unapplied_updates import flag_unapplied_updates
 from lakelog.errors import NOTHING_WRITTEN, InvalidConfig, InvalidRequest
 from lakelog.ingest.columns import list_awaited, list_names
 from lakelog.ingest.inputs import fitting, flagged
@@ -112,8 +114,12 @@ def parse_input(
         if isinstance(gate, AppendGate):
             request = gate.bind(request)
     expected = [*list_names("value", log.types.value), *list_awaited(log.types.value, inferred)]
+    request = resolve_changes(wider, request)
+    if request.changes is not None or request.offsets:
+        request = flag_outdated_rows(log, wider, request, mapping)
+        request = flag_unapplied_updates(log, wider, request, mapping)
     return wider, replace(
-        resolve_changes(wider, request),
+        request,
         new_columns=tuple(name for name in list_names("value", value) if name not in expected),
         read_known_keys=functools.partial(read_known_keys, log),
         find_unused_columns=functools.partial(find_unused_columns, log),

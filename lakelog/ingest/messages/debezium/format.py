@@ -19,7 +19,19 @@ from lakelog.ingest.messages.parsing import read_field, split_schema
 from lakelog.ingest.messages.shapes import ENCODED_TYPES
 from lakelog.ingest.messages.values import InvalidMessage, MessageConverters
 from lakelog.ingest.values.converter import index_fields
-from lakelog.model.changes import CHANGE, DELETE, SKIPPED, SNAPSHOT, SNAPSHOT_END, TOMBSTONE, TRUNCATE
+from lakelog.model.changes import (
+    CHANGE,
+    DELETE,
+    DELETE_EVENTS,
+    ONLY_TOMBSTONES,
+    SKIPPED,
+    SNAPSHOT,
+    SNAPSHOT_END,
+    SNAPSHOT_START,
+    TOMBSTONE,
+    TRUNCATE,
+    UNSEQUENCED,
+)
 from lakelog.model.input_settings import RESTARTED_POSITIONS, tag_hazard
 
 OPERATIONS = {"c": CHANGE, "u": CHANGE, "r": SNAPSHOT, "d": DELETE, "t": TRUNCATE}
@@ -29,6 +41,9 @@ ZERO_TEXT = re.compile(r"AA==|\{\}|P0Y0M0DT0H0M0S|(1970-01-01T?)?[0:.-]*Z?")
 LOG_ORDER_FIELDS = ("source.lsn", "source.scn", "source.change_lsn")
 # MySQL starts a new binlog file after at most 1 GiB, so only a huge transaction gets near the 32-bit limit.
 BINLOG_OFFSETS_BEFORE_WRAP = range(2**32 - 2**28, 2**32)
+# The values of ``source.snapshot`` in the first and the last row of a table.
+FIRST_ROWS = ("first", "first_in_data_collection")
+LAST_ROWS = ("last", "last_in_data_collection")
 NO_SOURCE: dict[str, Any] = {}
 
 
@@ -37,7 +52,7 @@ class DebeziumFormat(MessageFormat):
 
     own_options: ClassVar[Choices] = {**OPTIONS, **KEY_OPTIONS, READ_LOGICAL_TYPES: ("true", "false")}
     reads_keys = True
-    snapshot_advice = "Run a Debezium incremental snapshot"
+    may_omit_deletes = True
     position_advice = (
         "Set the decode option position.field, or add.fields=op,source.lsn,source.sequence in ExtractNewRecordState."
     )
@@ -59,6 +74,7 @@ class DebeziumFormat(MessageFormat):
         # The nullable columns whose default may stand for NULL.
         self._doubtful_defaults: list[tuple[str, Any]] = []
         self._may_replace_nulls = options.settings.get("replace.null.with.default") != "false"
+        self._has_own_position = options.settings.get("position.field", "source.lsn") not in LOG_ORDER_FIELDS
         self._source_names: tuple[Any, ...] = ()
         self._table: TableName | None = None
         self._server: str | None = None
@@ -90,6 +106,10 @@ class DebeziumFormat(MessageFormat):
         elif operation == SNAPSHOT:
             envelope = envelopes.correct_snapshot_time(envelope)
             source = envelope["source"]
+        omits_deletes = flattened and "__deleted" not in envelope and operation != DELETE
+        if omits_deletes is not self.omits_deletes:
+            self.omits_deletes = omits_deletes
+            self.warn(ONLY_TOMBSTONES if omits_deletes else DELETE_EVENTS)
         if schema is not self._schema:
             self._switch_schema(schema, flattened=flattened)
         names = source.get("table"), source.get("schema"), source.get("db"), source.get("name"), source.get("server_id")
@@ -127,6 +147,8 @@ class DebeziumFormat(MessageFormat):
             if self._doubtful_defaults and type(event.row) is dict:
                 self._warn_of_defaults(event.row)
             if operation == SNAPSHOT:
+                if source.get("snapshot") in FIRST_ROWS and (position is None or self._has_own_position):
+                    self.warn(SNAPSHOT_START)
                 return _follow_snapshot(event, source.get("snapshot"))
         return (event,)
 
@@ -190,11 +212,8 @@ class DebeziumFormat(MessageFormat):
                 )
 
     def _warn_of_flattening(self, source: dict[str, Any], op: Any) -> None:
-        if op == "c" and "lsn" in source and "sequence" not in source:
-            self.warn(
-                "Flattened inserts have no source.sequence, so one that waited for a concurrent delete of its key loses"
-                " to that delete. Add source.sequence to add.fields in ExtractNewRecordState."
-            )
+        if op == "c" and "lsn" in source and "sequence" not in source and not self._has_own_position:
+            self.warn(UNSEQUENCED)
         if self.options.settings.get("truncate.handling.mode") == "delete":
             self.warn(
                 "ExtractNewRecordState drops TRUNCATE events, so truncate.handling.mode=delete has no effect on"
@@ -227,7 +246,7 @@ def _follow_snapshot(row: ChangeEvent, mark: Any) -> Sequence[ChangeEvent]:
     if mark == "incremental":
         # It has the stream's position and time, which are old while the connector redelivers.
         row.committed_at = row.changed_at = None
-    elif mark in ("last", "last_in_data_collection"):
+    elif mark in LAST_ROWS:
         return row, replace(row, operation=SNAPSHOT_END, row=None, key=None)
     return (row,)
 

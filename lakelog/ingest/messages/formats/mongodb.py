@@ -12,6 +12,7 @@ from decimal import Decimal
 from typing import Any
 
 from lakelog.ingest.messages.debezium.envelopes import describe_marker
+from lakelog.ingest.messages.debezium.format import FIRST_ROWS, LAST_ROWS
 from lakelog.ingest.messages.debezium.values import ISO_MICROS
 from lakelog.ingest.messages.events import ChangeEvent
 from lakelog.ingest.messages.formats.tool_format import ToolFormat, parse_number
@@ -19,7 +20,7 @@ from lakelog.ingest.messages.parsing import split_schema
 from lakelog.ingest.messages.values import InvalidMessage
 from lakelog.ingest.values.converter import LOCAL_EPOCH
 from lakelog.ingest.values.scalars import parse_text
-from lakelog.model.changes import CHANGE, DELETE, SKIPPED, SNAPSHOT, SNAPSHOT_END, TOMBSTONE
+from lakelog.model.changes import CHANGE, DELETE, SKIPPED, SNAPSHOT, SNAPSHOT_END, SNAPSHOT_START, TOMBSTONE, UNAPPLIED
 
 OPERATIONS = {"c": CHANGE, "u": CHANGE, "r": SNAPSHOT, "d": DELETE}
 NUMBER_TAGS = ("$numberInt", "$numberLong", "$numberDouble", "$numberDecimal")
@@ -74,8 +75,10 @@ class MongoDbFormat(ToolFormat):
             event.partial = True
         if event.key is None:
             raise InvalidMessage("value has no _id, which this event has only in the message key; include the keys")
-        if operation is SNAPSHOT and source.get("snapshot") in ("last", "last_in_data_collection"):
-            return event, ChangeEvent(SNAPSHOT_END, table, position=event.position)
+        if operation is SNAPSHOT and source.get("snapshot") in FIRST_ROWS and event.position is None:
+            self.warn(SNAPSHOT_START)
+        if operation is SNAPSHOT and source.get("snapshot") in LAST_ROWS:
+            return event, ChangeEvent(SNAPSHOT_END, table, position=event.position, timestamp=event.timestamp)
         return (event,)
 
     def infer_scalar(self, value: Any, shape: str, declared: Any, column: str) -> str | None:
@@ -113,14 +116,14 @@ class MongoDbFormat(ToolFormat):
         if type(removed) is not list:
             raise self.reject("its removedFields is not an array")
         fields |= dict.fromkeys(map(str, removed))
-        whole = {name: value for name, value in fields.items() if "." not in name}
+        truncated = description.get("truncatedArrays") or []
+        if type(truncated) is not list or not all(type(item) is dict for item in truncated):
+            raise self.reject("its truncatedArrays is not an array of objects")
+        paths = [*(name for name in fields if "." in name), *(str(item.get("field")) for item in truncated)]
         # This cannot be an error: by default it happens whenever a document is deleted before the connector reads it.
-        if len(whole) < len(fields) or description.get("truncatedArrays"):
-            self.warn(
-                "An update without its document changed part of a nested field, which was not applied. That is harmless"
-                " if the document was deleted next. Otherwise set capture.mode=change_streams_update_full."
-            )
-        return whole
+        for path in paths:
+            self.warn(UNAPPLIED + json.dumps(path.partition(".")[0]))
+        return {name: value for name, value in fields.items() if "." not in name}
 
     def _parse(self, text: Any, field: str) -> Any:
         def unwrap(node: dict[str, Any]) -> Any:
