@@ -10,7 +10,9 @@ from __future__ import annotations
 from collections.abc import Callable, Iterable, Iterator, Sequence
 
 from lakelog.api.binding.context import TopicContext
+from lakelog.ingest.messages.decoding import Decoding, normalize_decode
 from lakelog.ingest.messages.options import READ_LOGICAL_TYPES
+from lakelog.model.changes import POSITION_HEADER
 from lakelog.sources.configured import Source
 from lakelog.sources.files.name_order import ARRIVAL
 from lakelog.sources.files.settings import DirectorySettings
@@ -61,6 +63,18 @@ def decode_logical_types(_: TopicContext, source: Source) -> Iterator[str]:
             )
 
 
+def check_messages(context: TopicContext, source: Source) -> Iterator[str]:
+    """Describe the rules for messages that used to warn, and now change which records are written."""
+    decode = source.decode if isinstance(source, (KafkaSettings, DirectorySettings)) else None
+    if not decode:
+        return
+    settings = normalize_decode(decode, str(source))
+    if Decoding(settings).value_format.has_changes and context.rule.header != POSITION_HEADER:
+        yield f"order of {source}: a redelivered change is now skipped if its log position is below that of its row."
+    if settings.get("snapshot.missing.keys") == "delete":
+        yield f"snapshot.missing.keys of {source}: a snapshot without log positions now deletes the keys that it lacks."
+
+
 def reject_file_name(_: TopicContext, source: Source) -> Iterator[str]:
     """Describe the function that gives a transform no file name."""
     if source.transform is not None:
@@ -72,6 +86,7 @@ RULES: Sequence[Callable[[TopicContext, Source], Iterable[str]]] = (
     wait_for_marker,
     forget_guess,
     decode_logical_types,
+    check_messages,
     reject_file_name,
 )
 

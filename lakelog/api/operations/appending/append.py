@@ -22,6 +22,7 @@ from lakelog.ingest.inputs.opening import FileOptions, list_paths, mark_partial
 from lakelog.ingest.inputs.renames import advise_on_renames
 from lakelog.ingest.inputs.tabular import TabularInput
 from lakelog.ingest.limits import compute_record_limit
+from lakelog.ingest.messages.kafka import KafkaRecords
 from lakelog.ingest.request import RecordSource, Request
 from lakelog.ingest.sharing import MustSplit
 from lakelog.ingest.staging.spark import Batch
@@ -258,9 +259,13 @@ def open_source(
     aliases = parse_aliases(context.config.text(ALIASES))
     files = replace(files, mapping=mapping, aliases=aliases, drops_unknown=drops_unknown)
     replaces_merge = isinstance(source, Deliveries) and TAKEOVER in context.properties
+    if isinstance(source, Deliveries) and isinstance(source.records, KafkaRecords):
+        source = replace(source, records=replace(source.records, topic=context.log))
     opened = open_records(
         context.spark, source, files, types, limit, context.rule.columns, casts_like_merge=replaces_merge
     )
+    if isinstance(opened, KafkaRecords):
+        opened = replace(opened, topic=context.log)
     opened = fitting.clear_empty_texts(opened, types, mapping, context.config.names(INFERRED))
     return mark_partial(opened) if mapping.partial else opened
 
