@@ -169,8 +169,9 @@ class ErasureRule:
 
     def _find_erased_keys(self, rows: DataFrame) -> list[Row]:
         """Return each erased key's digest (``own``) in each ``src``, with the ``digests`` under which it was erased."""
-        candidates = ", ".join(erased_keys.build_digests_sql(self.log, self.erasures).values())
-        keys = rows.selectExpr("src", "key", f"explode(array({candidates})) AS digest")
+        converted = erased_keys.convert_keys(self.log, self.erasures)
+        candidates = ", ".join(erased.build_any_digest_sql(uuid, *key) for uuid, key in converted.items())
+        keys = rows.selectExpr("src", "key", f"explode(concat({candidates})) AS digest")
         found = self._filter_digests(keys, {erasure.digest for erasure in self.erasures})
         groups = found.groupBy(F.expr(f"{self._digest_sql} AS own"), F.expr("coalesce(src, '') AS src"))
         return groups.agg(F.collect_set("digest").alias("digests")).collect()
@@ -226,7 +227,8 @@ class ErasureRule:
         limits = []
         for own, src, digests in found:
             # A copy from before an ancestor's erasure still has the key, and must go on following its source.
-            erasures = [item for digest in digests if digest == own or own not in live for item in by_digest[digest]]
+            erasures = [item for digest in digests for item in by_digest[digest]]
+            erasures = [item for item in erasures if item.uuid == log.uuid or own not in live]
             if not erasures:
                 continue
             ids = waiting.list_ids(erasures)

@@ -12,10 +12,11 @@ from __future__ import annotations
 import functools
 import hashlib
 import json
-from collections.abc import Collection, Iterable, Mapping, Sequence
+from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
 from dataclasses import dataclass
 from typing import TYPE_CHECKING, Any
 
+from lakelog.latest.erasure import float_spellings
 from lakelog.latest.layout import build_rewrite_conf
 from lakelog.model.names import TableRef, quote_identifier, quote_literal
 from lakelog.model.records import as_datetime
@@ -103,11 +104,33 @@ def build_key_digest_sql(uuid: str, key_type: DataType, key: str = "key") -> str
     The result does not depend on session settings. -0.0 is hashed as 0.0, including inside a STRUCT, because the merge
     treats them as the same key.
     """
+    return _build_hash_sql(uuid, _build_key_json_sql(key_type, key))
+
+
+def build_any_digest_sql(uuid: str, key_type: DataType, key: str = "key") -> str:
+    """Build the array of the digests that a key has under any Java version. See `float_spellings`."""
+    floats = float_spellings.list_floats(key, key_type)
+    if not floats:
+        return f"array({build_key_digest_sql(uuid, key_type, key)})"
+    texts = float_spellings.build_texts_sql(_build_key_json_sql(key_type, key), floats)
+    return f"transform({texts}, hashed -> {_build_hash_sql(uuid, 'hashed')})"
+
+
+def build_digest_test_sql(uuid: str, key_type: DataType, key: str, test: Callable[[str], str]) -> str:
+    """Build the condition that one of a key's digests passes a ``test``, which takes and returns SQL."""
+    if not float_spellings.list_floats(key, key_type):
+        # Spark can join on this form.
+        return test(build_key_digest_sql(uuid, key_type, key))
+    return f"exists({build_any_digest_sql(uuid, key_type, key)}, one_digest -> {test('one_digest')})"
+
+
+def _build_hash_sql(uuid: str, text: str) -> str:
+    return f"sha2(concat({quote_literal(f'{uuid} ')}, {text}), 256)"
+
+
+def _build_key_json_sql(key_type: DataType, key: str) -> str:
     options = ", ".join(quote_literal(text) for pair in HASH_JSON_OPTIONS.items() for text in pair)
-    return (
-        f"sha2(concat({quote_literal(f'{uuid} ')},"
-        f" to_json(struct({_normalize_zero_sql(key, key_type)} AS key), map({options}))), 256)"
-    )
+    return f"to_json(struct({_normalize_zero_sql(key, key_type)} AS key), map({options}))"
 
 
 def _normalize_zero_sql(column: str, data_type: DataType) -> str:
@@ -234,10 +257,8 @@ def mark_erased(rows: DataFrame, uuid: str, erasures: Sequence[Erasure]) -> Data
 
 def _join_cutoffs(rows: DataFrame, uuid: str, erasures: Sequence[Erasure], how: str) -> DataFrame:
     cutoffs = F.broadcast(_build_cutoffs(rows.sparkSession, erasures))
-    is_erased = F.expr(
-        f"e_digest = {build_key_digest_sql(uuid, rows.schema['key'].dataType)} AND"
-        f" {_build_before_cutoff_sql('partition', 'epoch', 'offset')}"
-    )
+    is_same = build_digest_test_sql(uuid, rows.schema["key"].dataType, "key", "e_digest = {}".format)
+    is_erased = F.expr(f"{is_same} AND {_build_before_cutoff_sql('partition', 'epoch', 'offset')}")
     return rows.join(cutoffs, is_erased, how)
 
 
@@ -252,11 +273,11 @@ def delete_erased(
     if not erasures:
         return None
     key_type = tables.read(spark, table).schema["key"].dataType
+    is_same = build_digest_test_sql(uuid, key_type, "t.key", "s.e_digest = {}".format)
     return tables.merge(
         _build_cutoffs(spark, erasures),
         table,
-        on=f"t.bucket >= 0 AND s.e_digest = {build_key_digest_sql(uuid, key_type, 't.key')}"
-        f" AND {_build_before_cutoff_sql('t.partition', 't.epoch', 't.offset')}",
+        on=f"t.bucket >= 0 AND {is_same} AND {_build_before_cutoff_sql('t.partition', 't.epoch', 't.offset')}",
         clauses="WHEN MATCHED THEN DELETE",
         scatter=False,
         conf=build_rewrite_conf(),

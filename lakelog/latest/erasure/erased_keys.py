@@ -6,6 +6,7 @@ is not live. An append brings the key back on purpose, and they then update it l
 
 from __future__ import annotations
 
+import functools
 import json
 from collections.abc import Mapping, Sequence
 from typing import TYPE_CHECKING, Any
@@ -83,15 +84,15 @@ def read_erasures(log: TopicLog, end: LogEnd, properties: Mapping[str, str]) -> 
     return erasures
 
 
-def build_digests_sql(log: TopicLog, erasures: Sequence[Erasure], key: str = "key") -> dict[str, str]:
-    """Build the digest that ``key`` has in each topic that made one of the erasures.
+def convert_keys(log: TopicLog, erasures: Sequence[Erasure], key: str = "key") -> dict[str, tuple[DataType, str]]:
+    """Return the type and the SQL that ``key`` has in each topic that made one of the erasures.
 
     An ancestor's key may have other types. If the key still has its columns, renamed or not, it is converted back.
     """
     from pyspark.sql.types import StructField
 
-    digests = {uuid: erased.build_key_digest_sql(uuid, log.types.key, key) for uuid in {item.uuid for item in erasures}}
-    ancestors = sorted(digests.keys() - {log.uuid})
+    keys = {item.uuid: (log.types.key, key) for item in erasures}
+    ancestors = sorted(keys.keys() - {log.uuid})
     for note in erased.read_notes(log, erased.REQUEST, ancestors) if ancestors else ():
         stored = {"name": "key", "type": note.content["key_type"], "nullable": True, "metadata": {}}
         old_type = StructField.fromJson(stored).dataType
@@ -99,8 +100,8 @@ def build_digests_sql(log: TopicLog, erasures: Sequence[Erasure], key: str = "ke
             continue
         renamed = RENAMED_KEYS.read(table_properties.read(log.spark, log.table) or {})
         if converted := _convert_key_sql(key, log.types.key, old_type, renamed.get(note.uuid, {})):
-            digests[note.uuid] = erased.build_key_digest_sql(note.uuid, old_type, converted)
-    return dict(sorted(digests.items()))
+            keys[note.uuid] = (old_type, converted)
+    return dict(sorted(keys.items()))
 
 
 def can_recognize(log: TopicLog, key_type: DataType, properties: Mapping[str, str]) -> bool:
@@ -144,8 +145,9 @@ def select_is_erased(log: TopicLog, end: LogEnd, properties: Mapping[str, str], 
     erasures = read_erasures(log, end, properties)
     if not erasures:
         return None
-    conditions = [
-        erased.build_is_listed_sql(digest, {item.digest for item in erasures if item.uuid == uuid})
-        for uuid, digest in build_digests_sql(log, erasures, key).items()
-    ]
+    conditions = []
+    for uuid, (key_type, converted) in convert_keys(log, erasures, key).items():
+        digests = {item.digest for item in erasures if item.uuid == uuid}
+        is_listed = functools.partial(erased.build_is_listed_sql, digests=digests)
+        conditions.append(erased.build_digest_test_sql(uuid, key_type, converted, is_listed))
     return F.expr(" OR ".join(conditions))
