@@ -10,19 +10,19 @@ from typing import TYPE_CHECKING
 from lakelog.api.binding.lake_context import LakeContext
 from lakelog.api.operations.topics import inheritance, side_topics
 from lakelog.api.operations.topics.declarations import apply_declarations
-from lakelog.backfill import switch
+from lakelog.backfill import old_replacements, switch
+from lakelog.backfill.exclusion import exclude_other_backfills
 from lakelog.backfill.rebuild import Rebuild
 from lakelog.backfill.staging import find_orphans
 from lakelog.backfill.successor import BackfillOptions, Successor
 from lakelog.backfill.undo import Undo
 from lakelog.errors import NOTHING_WRITTEN, InvalidRequest
-from lakelog.model.names import TableRef, check_topic_name
+from lakelog.model.names import check_topic_name
 from lakelog.model.records import as_datetime
 from lakelog.model.results.backfills import Backfilled
 from lakelog.model.retry import Attempts
 from lakelog.model.text import hints_for_topic
 from lakelog.storage import moving, own_session, table_properties
-from lakelog.storage.lock import table_lock
 
 if TYPE_CHECKING:
     from lakelog.project.settings import Settings
@@ -57,9 +57,7 @@ def backfill_topic(
     if name in settings.foreign:
         raise settings.foreign[name]
     table_properties.require_writable(lake.root, lake.table.require_lake())
-    # The lock excludes a second backfill of the topic, and no other writer.
-    lock = table_lock(lake.spark, TableRef.of(lake.root, name, "backfill"))
-    with hints_for_topic(name), own_session.run_operation(lake.spark), lock:
+    with hints_for_topic(name), own_session.run_operation(lake.spark), exclude_other_backfills(lake, name) as renew:
         if resumed := _resume_switch(lake, name, options):
             return resumed
         side_topics.require_free_names(lake.table, name)
@@ -68,7 +66,10 @@ def backfill_topic(
             apply_declarations(base, settings.select_topics(name), dry_run=False)
         course = Undo if options.undo else Rebuild
         return _prepare_and_switch(
-            lake, lambda: course(lake, name, settings.topics[name], sources, options, properties or {}), before_switch
+            lake,
+            lambda: course(lake, name, settings.topics[name], sources, options, properties or {}),
+            before_switch,
+            renew,
         )
 
 
@@ -76,8 +77,7 @@ def complete_switch(base: LakeContext, name: str) -> None:
     """Complete a topic's interrupted switch, if it has one, so that the topic can be opened again."""
     lake = LakeContext(base.spark, base.root, base.clock)
     if lake.is_lake() and side_topics.read_state(lake.table, name).switch is not None:
-        lock = table_lock(lake.spark, TableRef.of(lake.root, name, "backfill"))
-        with hints_for_topic(name), own_session.run_operation(lake.spark), lock:
+        with hints_for_topic(name), own_session.run_operation(lake.spark), exclude_other_backfills(lake, name):
             _resume_switch(lake, name, BackfillOptions())
 
 
@@ -93,13 +93,17 @@ def _resume_switch(lake: LakeContext, name: str, options: BackfillOptions) -> Ba
 
 
 def _prepare_and_switch(
-    lake: LakeContext, start: Callable[[], Successor], before_switch: Callable[[Backfilled], None]
+    lake: LakeContext,
+    start: Callable[[], Successor],
+    before_switch: Callable[[Backfilled], None],
+    renew: Callable[[], object],
 ) -> Backfilled:
     """Prepare the successor until no write has reached the live topic meanwhile, and switch."""
     successor = start()
     name = successor.name
     if successor.live is not None:
         moving.require_movable(lake.spark, successor.live.bronze)
+    old_replacements.require_requeued(successor)
     attempts = Attempts(
         name,
         "could not switch, because other writers kept changing the topic",
@@ -114,6 +118,7 @@ def _prepare_and_switch(
             return preview
         if not attempts.is_retry:
             before_switch(preview)
+        renew()
         side_topics.require_free_names(lake.table, name)
         plan = successor.plan_switch(uuid.uuid4().hex)
         if switch.begin(lake, name, plan, successor.live, successor.end):
@@ -122,7 +127,9 @@ def _prepare_and_switch(
 
 def _finish(lake: LakeContext, plan: side_topics.Switch, result: Backfilled) -> Backfilled:
     result = replace(result, published=switch.finish(lake, result.topic, plan))
+    live = switch.open_context(lake, result.topic)
+    old_replacements.settle_erasures(live)
     if plan.earlier is None:
         return result
-    expiry = side_topics.find_expiry(switch.open_context(lake, result.topic), plan.earlier.switched_ms)
+    expiry = side_topics.find_expiry(live, plan.earlier.switched_ms)
     return replace(result, undo_until=None if expiry is None else as_datetime(expiry))

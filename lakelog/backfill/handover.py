@@ -49,7 +49,7 @@ class Pending(NamedTuple):
         live: The number of live rows among them.
         deletes: The number of deletes.
         problem: Why some of them cannot be converted to the new types, if that is so.
-        is_exact: False if a source could not be compared, and may still have some of them.
+        is_exact: False if a source may still have some of them.
     """
 
     rows: DataFrame | None = None
@@ -116,7 +116,7 @@ class Handover:
             rows = frames.checkpoint_lazily(rows, ordered=False)
             counts = rows.selectExpr("count_if(NOT tombstone)", "count_if(tombstone)", "min(problem)").collect()[0]
         problem = counts[2] and counts[2].replace("\t", ": ")
-        return Pending(rows, counts[0], counts[1], problem, is_exact)
+        return Pending(rows, counts[0], counts[1], problem, is_exact and not self._lost.untraced)
 
     def copy_latest(self, pending: Pending) -> int:
         """Append the result of `find_pending`, and return the number of records."""

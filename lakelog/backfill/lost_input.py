@@ -9,8 +9,15 @@ from functools import cached_property
 from typing import TYPE_CHECKING
 
 from lakelog.backfill.lost_periods import LostPeriods, count_lost_in_reload
-from lakelog.backfill.lost_rows import Gap, join_adjacent, list_file_spans, list_gaps
-from lakelog.log import ledger, reverted_input
+from lakelog.backfill.lost_rows import (
+    Gap,
+    join_adjacent,
+    list_copied_appends,
+    list_file_spans,
+    list_gaps,
+    list_untraced,
+)
+from lakelog.log import ledger, reverted_input, sourced_offsets
 from lakelog.log.ledger import LedgerEntry
 from lakelog.log.loads import Appends
 from lakelog.metadata import skipped_input
@@ -78,7 +85,18 @@ class LostInput:
     @cached_property
     def gaps(self) -> list[Gap]:
         """The parts of the log whose input is gone, or has to be looked for in a Kafka topic or a Delta table."""
+        return join_adjacent([*self._known_gaps, *self.untraced])
+
+    @cached_property
+    def _known_gaps(self) -> list[Gap]:
         return list_gaps(self.end.ends(), self.appends, self.remainders, [*self.missing, *self.overwritten])
+
+    @cached_property
+    def untraced(self) -> list[Gap]:
+        """The `gaps` that may have direct appends or not. Only a folder of changes has no way to tell."""
+        if all(remainder.has_all_rows or remainder.read_records for _, remainder in self.remainders):
+            return []
+        return list_untraced(self.end.ends(), self.appends)
 
     @cached_property
     def certain_gaps(self) -> list[Gap]:
@@ -92,10 +110,27 @@ class LostInput:
         loads = self.appends.list_loads()
         # Maintenance trims a stream's old ledger entries. Its loads before the oldest entry look like direct appends.
         streamed = [index for index, load in enumerate(loads) if load.source in readers]
-        for load in loads[: streamed[-1]] if streamed else ():
+        later = loads[: streamed[-1]] if streamed else []
+        if copied_starts := self._find_copied_starts(readers):
+            later = loads
+            for gap in list_copied_appends(self.appends):
+                if gap.first > copied_starts.get(gap.partition, gap.first):
+                    spans.append(gap)
+        for load in later:
             if load.source is None and not load.files:
                 spans += [Gap(row.partition, row.first, row.end) for row in self.appends.batches[load.id]]
         return join_adjacent(spans)
+
+    def _find_copied_starts(self, readers: Collection[str]) -> dict[int, int]:
+        """If one of these sources has an entry from before a copy, return where the copy's sourced ranges start."""
+        appends = self.appends
+        if not any(entry.source in readers and entry.batch not in appends.batches for entry in appends.entries):
+            return {}
+        starts = {}
+        for row in appends.rows:
+            if sourced := row.content.get(sourced_offsets.SOURCED):
+                starts[row.partition] = sourced[0][0]
+        return starts
 
     @cached_property
     def leading_gaps(self) -> list[Gap]:
@@ -104,7 +139,7 @@ class LostInput:
         for row in self.appends.rows:
             starts[row.partition] = min(row.first, starts.get(row.partition, row.first))
         leading = []
-        for gap in self.gaps:
+        for gap in self._known_gaps:
             start = starts.get(gap.partition, gap.first)
             if gap.first <= start:
                 # The latest table may have rows from before the first load that the log still shows.

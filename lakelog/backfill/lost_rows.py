@@ -7,8 +7,10 @@ from collections.abc import Collection, Iterable, Iterator, Sequence
 from typing import TYPE_CHECKING, Any, NamedTuple
 
 from lakelog.latest.soft_deletes import follows_source, is_soft
+from lakelog.log import sourced_offsets
 from lakelog.log.ledger import LedgerEntry
 from lakelog.log.loads import Appends
+from lakelog.log.stored_rows import Span
 from lakelog.model.equality import build_comparable_sql
 from lakelog.model.loads import Load
 from lakelog.model.names import quote_identifier
@@ -41,8 +43,10 @@ def list_gaps(
     complete = {name for source, remainder in remainders if remainder.has_all_rows for name in source.identities}
     present = {normalize_location(file.path) for _, remainder in remainders for file in remainder.files or ()}
     lost = {(file.name, file.content) for file in lost_files}
-    # A copy and the log's retention erase where records came from. They are safe if nothing is known to be gone.
+    # A copy and the log's retention erase which input records came from, so they may be those of any that is gone.
     doubts_unknown = bool(lost) or any(item.read_records and not item.has_all_rows for _, item in remainders)
+    declared = {name for source, _ in remainders for name in source.identities}
+    doubts_unknown |= any(not entry.is_file and entry.source not in declared for entry in appends.entries)
     gaps = []
     if doubts_unknown:
         for partition, end in log_ends.items():
@@ -52,7 +56,34 @@ def list_gaps(
         is_copy = "copy_of" in appends.batches[load.id][0].content
         if not load.reverted and load.source not in complete and (doubts_unknown or not is_copy):
             gaps += _list_gaps_of_load(appends, load, lost, present)
-    return join_adjacent(gaps)
+    return join_adjacent([*gaps, *list_copied_appends(appends)])
+
+
+def list_copied_appends(appends: Appends) -> list[Gap]:
+    """List the offsets of the direct appends from before a copy, as far as the copy has recorded them. No I/O."""
+    gaps = []
+    for row in appends.rows:
+        if sourced_offsets.SOURCED in row.content:
+            spans = sourced_offsets.subtract(
+                Span(row.first, row.end), sourced_offsets.list_sourced(appends, row.partition)
+            )
+            gaps += [Gap(row.partition, *span) for span in spans]
+    return gaps
+
+
+def list_untraced(log_ends: dict[int, int], appends: Appends) -> list[Gap]:
+    """List the offsets of which the log no longer tells whether they had direct appends. No I/O."""
+    gaps = []
+    for partition, end in log_ends.items():
+        rows = [row for row in appends.rows if row.partition == partition]
+        unknown = [Span(0, min((row.first for row in rows), default=end))]
+        for row in rows:
+            if "copy_of" in row.content and sourced_offsets.SOURCED not in row.content:
+                unknown.append(Span(row.first, row.end))
+        sourced = sourced_offsets.list_sourced(appends, partition)
+        for whole in unknown:
+            gaps += [Gap(partition, *span) for span in sourced_offsets.subtract(whole, sourced)]
+    return gaps
 
 
 def list_file_spans(appends: Appends, files: Collection[tuple[str, str]]) -> list[Gap]:
@@ -83,11 +114,11 @@ def _list_gaps_of_load(
 
 
 def join_adjacent(gaps: Iterable[Gap]) -> list[Gap]:
-    """Sort gaps, leave out the empty ones, and combine those that touch."""
+    """Sort gaps, leave out the empty ones, and combine those that touch or overlap."""
     joined: list[Gap] = []
     for gap in sorted(gap for gap in gaps if gap.first < gap.end):
-        if joined and (joined[-1].partition, joined[-1].end) == (gap.partition, gap.first):
-            joined[-1] = joined[-1]._replace(end=gap.end)
+        if joined and joined[-1].partition == gap.partition and gap.first <= joined[-1].end:
+            joined[-1] = joined[-1]._replace(end=max(gap.end, joined[-1].end))
         else:
             joined.append(gap)
     return joined

@@ -15,7 +15,7 @@ if TYPE_CHECKING:
     from lakelog.api.binding.context import TopicContext
     from lakelog.sources.protocol import Source
 
-UNRECORDED = "the topic has no record of the mapping and the transform that they were loaded with"
+UNRECORDED = "the topic has no record of the options and the transform that they were loaded with"
 
 
 class MappingChanges(NamedTuple):

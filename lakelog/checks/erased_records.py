@@ -8,7 +8,8 @@ A source's record of an erased key is *old*, and stays out of the log and the qu
 
 Some input mixes consumed and new rows, such as a whole table. There, only a newer version shows that a record is new.
 If the erasure has no version, all of the key's records there stay out, with the warning `MAY_BE_NEW`. That includes a
-key that is live again: its source may still have the erased values, even with a higher version than the live row.
+key that is live again: its source may still have the erased values, even with a higher version than the live row. They
+also stay out if versions of the table waited at the erasure, and no load has yet learned what those had of the key.
 
 A streaming query has no known position, so a Kafka message is old if its timestamp precedes the erasure, again with
 that warning. The same holds for a Kafka source under a new name, if the erasure has no version. Nothing shows whether a
@@ -20,6 +21,7 @@ stored without the deleted row, which such a delete often carries.
 
 from __future__ import annotations
 
+import functools
 import json
 from collections.abc import Collection, Mapping, Sequence
 from dataclasses import dataclass, replace
@@ -32,7 +34,7 @@ from lakelog.ingest.staging.groups import is_file_problem
 from lakelog.ingest.staging.screening import renumber_rows
 from lakelog.latest.erasure import erased, erased_keys
 from lakelog.latest.erasure.erased import Erasure
-from lakelog.latest.erasure.erased_inputs import Consumed, SourceInput
+from lakelog.latest.erasure.erased_inputs import Consumed, SourceInput, read_loaded_positions
 from lakelog.latest.erasure.erased_versions import format_version, parse_version
 from lakelog.latest.erasure.waiting import Waiting, record_versions
 from lakelog.log.append_conditions import LOG_MOVED
@@ -215,6 +217,7 @@ class ErasureRule:
         notes = erased.read_notes(log, erased.LIMITS, erased_keys.list_lineage(log, self.properties))
         consumed = Consumed(notes)
         waiting = Waiting(log, erased_keys.list_lineage(log, self.properties))
+        read_loaded = functools.cache(lambda: read_loaded_positions(log, self.end, self.properties))
         # Versions under another ordering rule do not compare.
         comparable = {note.id: note.content for note in notes if note.content.get("rule") == str(log.rule)}
 
@@ -237,6 +240,11 @@ class ErasureRule:
             is_unreached = any(waiting.is_unreached(erasure, source.source) for erasure in ids)
             if is_unreached and not (is_dump or source.is_stream):
                 waited_until = LONG_MAX
+            is_uncertain = any(consumed.is_estimate(item.id) for item in erasures)
+            if waited_until < LONG_MAX and any(source.has_unread_versions(waiting, item, read_loaded) for item in ids):
+                # Nothing separates the rows that waited from later ones.
+                waited_until = LONG_MAX
+                is_uncertain = True
             first_new = max(waited_from, waited_until)
             compared = [] if is_dump else erasures
             last = [get_version(item, "versions") for item in compared]
@@ -248,7 +256,6 @@ class ErasureRule:
             if not is_dump and any(source.has_changed(src, waiting, erasure) for erasure in ids):
                 # Nothing is known of the versions that the input had while it waited.
                 seen.append(None)
-            is_uncertain = any(consumed.is_estimate(item.id) for item in erasures)
             if not all(seen) and first_new < LONG_MAX:
                 first_new = LONG_MAX
                 is_uncertain = True

@@ -179,7 +179,7 @@ BELONGS_TO = _declare("belongs.to", str, replace=DERIVE, copy=DROP, export=DROP,
 #: The files that `revert --reload` has taken out, and that the publish waits for. Release 0.10.0 and earlier set it to
 #: ``true`` until a replacement had loaded all its sources.
 RELOADING = _declare("reloading", _parse_awaited, replace=DROP, copy=KEEP, export=KEEP, rebuild=KEEP, repair=KEEP)
-#: By source, the version that a staging table had when a backfill began. A repaired log is long past it.
+#: By source, the version at which a backfill starts to read a table of events. A repaired log is long past it.
 TABLE_STARTS = _declare(
     "table.starts", _parse_object, replace=DERIVE, copy=KEEP, export=KEEP, rebuild=KEEP, repair=DROP
 )
@@ -205,8 +205,8 @@ GUESSED_KEY_COLUMNS = _declare(
 
 #: The directory of ``lakelog.toml`` at the first load. Sources with relative paths keep the names that they had there.
 CHECKOUT = _declare("checkout", str, replace=KEEP, copy=KEEP, export=KEEP, rebuild=KEEP, repair=KEEP)
-#: For each of the ``sources``, the mappings and transforms that it was loaded with. ``is_complete`` says that the
-#: record has been kept since the first load.
+#: For each of the ``sources``, the read options, mappings and transforms that it was loaded with. ``is_complete``
+#: says that the record has been kept since the first load.
 LOADED_WITH = _declare("loaded.with", _parse_object, replace=DROP, copy=KEEP, export=KEEP, rebuild=KEEP, repair=DROP)
 NOTHING_LOADED = json.dumps({"is_complete": True, "sources": {}})
 

@@ -12,7 +12,6 @@ from types import SimpleNamespace
 from typing import TYPE_CHECKING, Any, NamedTuple
 
 from lakelog.errors import InvalidConfig
-from lakelog.model.side_topics import remove_side_suffix
 from lakelog.model.toml_tables import SettingType
 
 if TYPE_CHECKING:
@@ -112,10 +111,6 @@ class Delivery:
     path: str | None = None
     time: datetime.datetime | None = None
     version: int | None = None
-
-    def __post_init__(self) -> None:
-        # A function must give the same rows in a backfill as in a run.
-        object.__setattr__(self, "topic", remove_side_suffix(self.topic))
 
     def __reduce__(self) -> tuple[Any, ...]:
         # A UDF may refer to it, and executors may not have lakelog installed.

@@ -104,7 +104,7 @@ class Replacement(Course):
         sources = checkouts.keep_identities(topic, settings.sources[topic.name])
         for change in loaded_with.list_changes(topic, sources) + loaded_with.list_changes_of_removed(topic, sources):
             is_declined = change.option == "delete_when" and self._request.choices.delete_when is not None
-            if change.after is None and not is_declined:
+            if change.after is None and not (is_declined or change.is_of_reading):
                 raise InvalidRequest(
                     f"{topic.name}: {change.describe()}.",
                     effect=NOTHING_WRITTEN,

@@ -1,4 +1,4 @@
-"""Remember the mapping and the transform with which each source's rows were loaded.
+"""Remember the read options, the mapping and the transform with which each source's rows were loaded.
 
 An edit applies from the next load, so earlier rows keep the old result until a backfill. A definition is recorded
 before it is used, together with where the source stood. It counts only once the source has moved on, so a mistake that
@@ -21,6 +21,7 @@ from lakelog.ingest.transforms.code_digest import digest_code
 from lakelog.log import ledger
 from lakelog.metadata.tail import read_log_end
 from lakelog.model.hints import command_hint
+from lakelog.model.mapping import MAPPING_OPTIONS
 from lakelog.model.sql_tokens import STRING, Edit, apply_edits, tokenize
 from lakelog.model.toml_text import format_value
 from lakelog.model.topic_properties import LOADED_WITH
@@ -36,6 +37,7 @@ CODE = "code"
 REPLACED = "replaced"
 # Further definitions of a source would not change any verdict. The oldest is always kept.
 MAX_DEFINITIONS = 5
+PATTERN_OPTIONS = ("date_format", "timestamp_format")
 # A text in the call of such a function may be a salt or a key.
 HIDING_FUNCTION = re.compile(r"(?i)\b(sha\d?|md5|crc32|\w*hash\w*|\w*crypt\w*|hmac\w*)\s*\(")
 
@@ -56,6 +58,11 @@ class LoadChange(NamedTuple):
     before: Any
     after: Any
 
+    @property
+    def is_of_reading(self) -> bool:
+        """Whether the option is one of `Source.describe_reading`."""
+        return self.option not in (*MAPPING_OPTIONS, TRANSFORM, CODE)
+
     def describe(self) -> str:
         """Say what has changed."""
         if self.option == CODE:
@@ -66,13 +73,14 @@ class LoadChange(NamedTuple):
 
 
 def describe_options(source: Source) -> dict[str, Any]:
-    """Return the mapping options and the transform of a source, without anything that may be a secret."""
+    """Return the read options, the mapping and the transform of a source, without anything that may be a secret."""
     options = source.mapping.arguments()
     for name, value in options.items():
         if isinstance(value, tuple):
             options[name] = [_hide_secrets(item) for item in value]
         elif isinstance(value, str):
             options[name] = _hide_secrets(value)
+    options |= source.describe_reading()
     if source.transform is not None:
         options[TRANSFORM] = str(source.transform)
         options[CODE] = digest_code(source.transform)
@@ -100,9 +108,12 @@ def extend_record(context: TopicContext, sources: Sequence[Source]) -> dict[str,
     for source in sources:
         options = describe_options(source)
         known = definitions.get(source.identity)
-        if differences := _compare(str(source), known[-1]["options"] if known else {}, options):
+        last = known[-1]["options"] if known else {}
+        if differences := _compare(str(source), last, options):
             if _is_among(options, record.get(REPLACED, {}).get(source.identity, ())):
                 raise _build_replaced_error(context.name, differences)
+        # An added pattern changes no earlier row, but its later removal does.
+        if differences or _compare(str(source), options, last):
             changed[source.identity] = (source, options)
     if not changed:
         return {}
@@ -195,15 +206,22 @@ def list_changes_of_removed(context: TopicContext, sources: Sequence[Source]) ->
     definitions = LOADED_WITH.read(context.properties, context.name).get("sources", {})
     unmapped = [_Definition(options={}, position="", size=0)] if is_recorded(context.properties) else []
     declared = {identity for source in sources for identity in source.identities}
-    current = [describe_options(source) for source in sources]
     changes: list[LoadChange] = []
     for identity in ledger.list_sources(context.log):
         if identity not in declared:
             for definition in definitions.get(identity, unmapped):
-                differences = [_compare(identity, definition["options"], options) for options in current]
+                differences = [_compare_removed(identity, definition["options"], source) for source in sources]
                 if differences:
                     changes.extend(sorted(differences, key=len)[0])
     return changes
+
+
+def _compare_removed(identity: str, before: Mapping[str, Any], source: Source) -> list[LoadChange]:
+    """Compare a removed source with another. A folder's delimiter says nothing about the rows of a Kafka topic."""
+    changes = _compare(identity, before, describe_options(source))
+    if identity.startswith(f"{source.KIND} "):
+        return changes
+    return [change for change in changes if not change.is_of_reading]
 
 
 def _select_used(known: Sequence[_Definition], position: str, size: int) -> list[_Definition]:
@@ -214,13 +232,25 @@ def _select_used(known: Sequence[_Definition], position: str, size: int) -> list
 
 
 def _compare(source: str, before: Mapping[str, Any], after: Mapping[str, Any]) -> list[LoadChange]:
-    names = [name for name in {**before, **after} if _normalize(before.get(name)) != _normalize(after.get(name))]
+    names = [name for name in {**before, **after} if not _is_same(name, before.get(name), after.get(name))]
     if before.get(CODE) and after.get(CODE):
         # The digest decides, because a function has another name in a script than when it is imported.
         names = [name for name in names if name != TRANSFORM or CODE in names]
     if TRANSFORM in names or None in (before.get(CODE), after.get(CODE)):
         names = [name for name in names if name != CODE]
     return [LoadChange(source, name, before.get(name), after.get(name)) for name in names]
+
+
+def _is_same(option: str, before: Any, after: Any) -> bool:
+    """Return whether rows that were loaded with one value of an option would be the same with another."""
+    if option in MAPPING_OPTIONS:
+        return bool(_normalize(before) == _normalize(after))
+    if option in PATTERN_OPTIONS and before and after:
+        # Patterns that fit one value have to agree, so a further one only admits more values.
+        earlier = [before] if isinstance(before, str) else before
+        later = [after] if isinstance(after, str) else after
+        return set(earlier) <= set(later)
+    return bool(before == after)
 
 
 def _normalize(value: Any) -> Any:

@@ -136,6 +136,10 @@ class Source(ABC):
             return replace(self, transform=None).describe_settings() | self.transform.describe_settings()
         return {name: value for name, value in asdict(self).items() if name not in (TRANSFORM, "pinned", "checkout")}
 
+    def describe_reading(self) -> dict[str, Any]:
+        """Return the settings that decide which values the input's bytes stand for, without any secret."""
+        return {}
+
     def override(self, options: Mapping[str, Any]) -> Source:
         """Return the source with some of its `SETTINGS` replaced by the options of a command."""
         return replace(self, **options)

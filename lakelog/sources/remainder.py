@@ -23,7 +23,7 @@ class Remainder(NamedTuple):
             types. It raises a `LakelogError` if the source cannot be read in these types.
         warnings: What else the user should know before starting over.
         skipped: The reverted input, other than files, that a replacement can keep out. See `skipped_input`.
-        start: For a staging table, the version that has the records. See `table.staging`.
+        start: The version of a Delta table to read first, if not the newest. See `table.staging`.
     """
 
     has_all_rows: bool = False

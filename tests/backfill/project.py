@@ -14,24 +14,25 @@ SECTION = {
 
 
 class Project:
-    """The topic ``orders`` of a lake, with its section as a mapping."""
+    """A topic of a lake, with its section as a mapping."""
 
     def __init__(self, lake, folder, **section):
         self.lake = lake
+        self.name = "orders"
         self.folder = folder
         folder.mkdir()
         self.source = {"directory": str(folder), "sync": False, **section.pop("source", {})}
         self.section = {**copy.deepcopy(SECTION), "sources": [self.source], **section}
-        self.config = {"topics": {"orders": self.section}}
+        self.config = {"topics": {self.name: self.section}}
         lake.apply(self.config)
 
     @property
     def topic(self):
-        return self.lake.topic("orders")
+        return self.lake.topic(self.name)
 
     @property
     def published(self):
-        return TableRef.of(self.lake.root, "orders", "published").sql()
+        return TableRef.of(self.lake.root, self.name, "published").sql()
 
     def deliver(self, name, *lines):
         (self.folder / name).write_text("\n".join(["id,line,email,amount", *lines, ""]))
@@ -44,7 +45,7 @@ class Project:
         self.lake.run(self.config)
 
     def backfill(self, **options):
-        return self.lake.backfill(self.config, topic="orders", **options)
+        return self.lake.backfill(self.config, topic=self.name, **options)
 
     def read(self, columns="id, amount"):
         return sorted(map(tuple, self.lake.spark.sql(f"SELECT {columns} FROM {self.published}").collect()))

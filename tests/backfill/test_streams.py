@@ -3,8 +3,9 @@
 import json
 
 import pytest
+from pyspark.sql import functions as F
 
-from lakelog import Refused
+from lakelog import InvalidConfig, Refused
 from tests.backfill.project import Project
 from tests.conftest import NOON
 from tests.sources.kafka.broker import running
@@ -16,25 +17,31 @@ COLUMNS = "id BIGINT, line INT, email STRING, amount BIGINT"
 CENTS = "id, line, email, amount * 100 AS amount"
 
 
+@pytest.fixture(params=["lake", "connected"])
+def place(request):
+    """A lake on a path, and one in a catalog over Spark Connect."""
+    return request.getfixturevalue(request.param)
+
+
 def correct(project, *keys):
     project.topic.append([{"id": key, "line": 1, "email": "x", "amount": key * 11} for key in keys])
 
 
-def test_trimmed_events_are_kept_and_a_reverted_version_stays_out(lake, tmp_path):
+def test_trimmed_events_are_kept_and_a_reverted_version_stays_out(place, tmp_path):
     events = str(tmp_path / "events")
 
     def add(*pairs):
         rows = [(key, 1, "a", amount) for key, amount in pairs]
-        lake.spark.createDataFrame(rows, COLUMNS).coalesce(1).write.format("delta").mode("append").save(events)
+        place.spark.createDataFrame(rows, COLUMNS).coalesce(1).write.format("delta").mode("append").save(events)
 
     add((1, 10), (2, 20), (3, 30))
     source = {"table": events, "removed_rows": "ignore"}
-    project = Project(lake, tmp_path / "unused", sources=[source])
+    project = Project(place, tmp_path / "unused", sources=[source])
     project.run()
     add((9, 90))
     project.run()
     project.topic.revert(f"{events}@v1")
-    lake.spark.sql(f"DELETE FROM delta.`{events}` WHERE id = 1")
+    place.spark.sql(f"DELETE FROM delta.`{events}` WHERE id = 1")
     correct(project, 2)
 
     source["select"] = CENTS
@@ -49,21 +56,49 @@ def test_trimmed_events_are_kept_and_a_reverted_version_stays_out(lake, tmp_path
     assert project.read() == [(1, 10), (2, 22), (3, 30), (4, 40)]
 
 
+def label(rows, delivery):
+    return rows.withColumn("email", F.lit(delivery.topic))
+
+
+@pytest.mark.parametrize("is_compacted", [False, True])
+def test_appends_keep_their_order_without_an_ordering_column(lake, tmp_path, is_compacted):
+    events = str(tmp_path / "events")
+    for rows in ([(1, 1, "a", 10), (2, 1, "a", 20)], [(1, 1, "a", 12)], [(1, 1, "a", 11)]):
+        lake.spark.createDataFrame(rows, COLUMNS).coalesce(1).write.format("delta").mode("append").save(events)
+    source = {"table": events, "starting_version": 0}
+    project = Project(lake, tmp_path / "unused", sources=[source])
+    project.run()
+    del source["starting_version"]
+    source["select"] = CENTS
+    if is_compacted:
+        lake.spark.sql(f"OPTIMIZE delta.`{events}`")
+        source["transform"] = label
+    project.backfill()
+    email = "orders" if is_compacted else "a"
+    assert project.read("id, email, amount") == [(1, email, 1100), (2, email, 2000)]
+
+
 @pytest.mark.integration
-def test_expired_messages_are_kept_and_waiting_ones_beat_a_direct_append(lake, tmp_path):
+def test_expired_messages_are_kept_and_waiting_ones_beat_a_direct_append(place, tmp_path):
     with running(tmp_path / "broker") as broker:
 
         def send(*pairs):
-            values = [{"id": key, "line": 1, "email": "a", "amount": amount} for key, amount in pairs]
-            messages = [
-                Message(0, json.dumps({"id": row["id"]}).encode(), json.dumps(row).encode(), NOON) for row in values
-            ]
+            messages = []
+            for key, amount in pairs:
+                value = {"line": 1, "email": "a", "amount": amount}
+                messages.append(Message(0, json.dumps({"id": key}).encode(), json.dumps(value).encode(), NOON))
             produce(broker, "orders", messages)
 
         create(broker, "orders")
         send((1, 10), (2, 20), (3, 30))
         source = {"kafka": "orders", "bootstrap_servers": broker.address, "decode": {"key": "json", "value": "json"}}
-        project = Project(lake, tmp_path / "unused", sources=[source])
+        project = Project(place, tmp_path / "unused", sources=[source])
+        source["select"] = "id, line, emial AS email, amount"
+        with pytest.raises(InvalidConfig, match="emial"):
+            place.apply(project.config, dry_run=True)
+        source["select"] = CENTS
+        assert [change.action for change in place.apply(project.config, dry_run=True)] == ["none"]
+        del source["select"]
         project.run()
         correct(project, 2, 3)
         truncate(broker, "orders", {0: 1})

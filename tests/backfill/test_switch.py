@@ -5,12 +5,14 @@ import os
 import traceback
 
 import pytest
+from deltalake import DeltaTable
 
-from lakelog import Conflict, NotFound
+from lakelog import Conflict, Lake, NotFound
 from lakelog.backfill import switch
 from lakelog.storage import commit_cache, moving
 from tests.backfill.project import Project
 from tests.interleaving import run_before_first_call
+from tests.properties.incidents.operators import read_rows
 
 pytestmark = [pytest.mark.long, pytest.mark.filterwarnings("ignore::lakelog.LakelogWarning")]
 
@@ -63,17 +65,23 @@ def test_a_kill_at_each_commit_loses_nothing(project, monkeypatch, undo):
         project.backfill()
     version = project.read_version()
     uuid = project.topic.uuid
+    # The checks are repeated for every commit, so they read without Spark.
+    reader = Lake(project.lake.root)
+    published = f"{project.lake.root}/orders/published"
+
+    def list_amounts(rows):
+        return sorted((row["id"], row["amount"]) for row in rows)
 
     def check():
-        assert project.read() == (old if project.read_version() == version else new)
+        is_published = DeltaTable(published).version() != version
+        assert list_amounts(read_rows(published)) == (new if is_published else old)
         try:
-            topic = project.topic
+            topic = reader.topic("orders")
         except Conflict:
             with pytest.raises(Conflict, match="switching"):
                 project.lake.apply(project.config)
         else:
-            rows = sorted((row.id, row.amount) for row in topic.latest().collect())
-            assert rows == (old if topic.uuid == uuid else new)
+            assert list_amounts(topic.latest().collect()) == (old if topic.uuid == uuid else new)
 
     assert repeat_with_kills(monkeypatch, lambda: project.backfill(undo=undo), check) > 10
     assert (project.read(), project.read_version()) == (new, version + 1)

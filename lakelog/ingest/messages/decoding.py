@@ -164,6 +164,15 @@ def normalize_decode(decode: str | Mapping[str, Any], where: str, folder: str | 
     return settings
 
 
+def describe_decode(decode: str | Mapping[str, Any]) -> dict[str, str]:
+    """Return a ``decode`` setting by dotted name, without the schema files, which move, and the registry's login."""
+    described = {}
+    for name, value in normalize_decode(decode, "decode").items():
+        if not wire.is_option(name):
+            described[f"decode.{name}"] = value.partition(":")[0] if name in SIDES else value
+    return described
+
+
 def _list_options(form: type[MessageFormat]) -> Choices:
     return {**(CHANGE_OPTIONS if form.has_changes else {}), **form.own_options}
 

@@ -9,7 +9,7 @@ positions that have advanced since the erasure before it.
 from __future__ import annotations
 
 import hashlib
-from collections.abc import Iterable, Mapping, Sequence
+from collections.abc import Callable, Iterable, Mapping, Sequence
 from dataclasses import dataclass, replace
 from functools import cached_property
 from typing import Any, NamedTuple, Protocol
@@ -26,6 +26,7 @@ from lakelog.metadata.tail import LogEnd, read_log_end
 from lakelog.model.config import LONG_MAX
 from lakelog.model.names import parse_table_version
 from lakelog.model.topic_log import TopicLog
+from lakelog.model.topic_properties import INHERITED_READS
 
 Positions = dict[str, int]
 # The name of the ledger entry for a read of a whole Delta table.
@@ -98,6 +99,14 @@ def read_positions(log: TopicLog, end: LogEnd) -> Positions:
     """Return everything that the topic has consumed. A mirror has its position in the log end."""
     mirrored = list_offsets(end.tails[0].state.mirror, end.ends())
     return combine_positions([mirrored, *(load.positions for load in read_loads(log))])
+
+
+def read_loaded_positions(log: TopicLog, end: LogEnd, properties: Mapping[str, str]) -> Positions:
+    """Return what `read_positions` does, and how far the topics that this one has replaced had read Delta tables."""
+    parts = [read_positions(log, end)]
+    for table_id, state in INHERITED_READS.read(properties).items():
+        parts.append(list_positions("", LedgerEntry("", 0, table_id, more=state)))
+    return combine_positions(parts)
 
 
 def has_unrecorded_limits(log: TopicLog, uuids: Sequence[str]) -> bool:
@@ -201,6 +210,15 @@ class SourceInput:
             return False
         files = [file for file in self._find_files(token, src) if not file.revision]
         return bool(waiting.find_position(erasure, [_name(self.source, file.name) for file in files]))
+
+    def has_unread_versions(self, waiting: Reached, erasure: str, read_loaded: Callable[[], Positions]) -> bool:
+        """Return whether it is a whole table, with rows that waited at an erasure and that no load has seen since."""
+        entries = self.token.entries if self.token else ()
+        if not entries or entries[0].position is None or entries[0].name != WHOLE_TABLE:
+            return False
+        name = _name(entries[0].content)
+        position = waiting.find_position(erasure, [name])
+        return position > 0 and position > read_loaded().get(name, 0)
 
     def _find_files(self, token: SourceToken, src: str) -> Sequence[LedgerEntry]:
         """Return the file of a ``src``, or all parts of a dump."""

@@ -23,7 +23,9 @@ from lakelog.latest import evolution, fresh
 from lakelog.latest.erasure.erased_keys import build_ancestry
 from lakelog.latest.fresh import TopicState
 from lakelog.latest.history import find_removed_ranges
-from lakelog.log import bronze, ledger
+from lakelog.log import bronze, ledger, sourced_offsets
+from lakelog.log.loads import Appends
+from lakelog.log.stored_rows import Span
 from lakelog.log.tokens import TOKEN_PARTITION, encode_result
 from lakelog.maintenance import create
 from lakelog.maintenance.transfer import reshape
@@ -45,6 +47,8 @@ if TYPE_CHECKING:
 # Compaction leaves offsets unevenly filled, so they are counted in more ranges than there will be tasks.
 RANGES_PER_TASK = 16
 MAX_RANGES = 10_000
+# The records of any earlier ranges count as direct appends, which a backfill keeps.
+MAX_SOURCED_RANGES = 1_000
 
 
 @survives_lost_executors
@@ -104,8 +108,9 @@ def copy_log(
         for index, (first, end) in spans.items()
     }
     batch = uuid.uuid4().hex
+    sourced = _trace_sources(old, state, spans, in_place=in_place)
     batch_rows = [
-        _build_batch_row(index, first, end, {**summaries.get(index, {}), "copy_of": old.name}, batch)
+        _build_batch_row(index, first, end, {**summaries.get(index, {}), **sourced[index], "copy_of": old.name}, batch)
         for index, (first, end) in spans.items()
         if end > first
     ]
@@ -163,6 +168,20 @@ def revive_remembered_deletes(old: TopicLog, lost: DataFrame) -> DataFrame:
         ]
         lost = lost.withColumn("value", F.when(is_remembered, F.struct(*fields)).otherwise(F.col("value")))
     return lost
+
+
+def _trace_sources(
+    old: TopicLog, state: TopicState, spans: Mapping[int, tuple[int, int]], *, in_place: bool
+) -> dict[int, dict[str, Any]]:
+    """Return, for each new partition, the field of its batch row that tells a backfill what came from sources."""
+    appends = Appends(old, state.end.version)
+    sourced = {index: sourced_offsets.list_sourced(appends, index) for index in state.end.tails}
+    if not in_place:
+        for index, tail in state.end.tails.items():
+            if sourced_offsets.subtract(Span(tail.state.origin, tail.end), sourced[index]):
+                return {index: {} for index in spans}
+        sourced = {index: [Span(*span)] for index, span in spans.items()}
+    return {index: {sourced_offsets.SOURCED: sourced[index][-MAX_SOURCED_RANGES:]} for index in spans}
 
 
 def _summarize_partitions(new: TopicLog, rows: DataFrame) -> dict[int, dict[str, Any]]:

@@ -96,7 +96,10 @@ class Lease:
 
     def row(self) -> tuple[Any, ...]:
         """Return the lease as a row of the runs table."""
-        report = json.dumps({"number": self.number, **self.holder.to_dict()})
+        fields = {"number": self.number, **self.holder.to_dict()}
+        if self.ended:
+            fields["ended"] = True
+        report = json.dumps(fields)
         return (as_datetime(self.since), as_datetime(self.until), self.run, ROW_TYPE, self.topic, None, report)
 
 
@@ -240,6 +243,18 @@ def renew_if_due(lake: LakeContext, lease: Lease, *, lease_ms: int = LEASE_MS) -
     return renewed
 
 
+def release(lake: LakeContext, lease: Lease) -> None:
+    """End the lease of work that records no run, such as a backfill. If that fails, the lease expires."""
+    now = lake.clock()
+    # Among the rows of one number, the one that lasts longest counts. So this row yields to that of a takeover.
+    ended = replace(lease, number=lease.number + 1, since=now, until=now, ended=True)
+    try:
+        runs_table.append(lake.session, runs_table.get_runs_table(lake.root), [ended.row()])
+    except Exception as error:
+        runs_table.unrecorded_runs.add(lease.run)
+        log_warning("%s: could not release lease %d: %s", lease.topic, lease.number, error)
+
+
 def read_newest(table: TableReader) -> dict[str, Lease]:
     """Return each topic's lease with the highest number, without finding out whether it has ended."""
     return {row["topic"]: _parse_lease(row) for row in _read_newest_rows(table, f"verb = '{ROW_TYPE}'")}
@@ -263,8 +278,9 @@ def _read_newest_rows(table: TableReader, condition: str, **strings: str) -> lis
 
 
 def _parse_lease(row: Mapping[str, Any]) -> Lease:
-    holder = LeaseHolder.of(json.loads(row["report"]))
-    return Lease(row["topic"], row["lease"], row["run_id"], holder, row["since_ms"], row["until_ms"])
+    fields = json.loads(row["report"])
+    holder = LeaseHolder.of(fields)
+    return Lease(row["topic"], row["lease"], row["run_id"], holder, row["since_ms"], row["until_ms"], "ended" in fields)
 
 
 def read_latest(
@@ -286,10 +302,10 @@ def read_latest(
         **known,
         **{row["run_id"]: json.loads(row["report"]) for row in rows if row["verb"] == runs_table.ROW_TYPE},
     }
-    if others := [lease for lease in leases.values() if lease.run not in reports]:
+    if others := [lease for lease in leases.values() if not lease.ended and lease.run not in reports]:
         reports |= _read_reports(table, others)
     return {
-        topic: replace(lease, ended=lease.run in reports, report=reports.get(lease.run, {}))
+        topic: replace(lease, ended=lease.ended or lease.run in reports, report=reports.get(lease.run, {}))
         for topic, lease in leases.items()
     }
 

@@ -433,11 +433,11 @@ def append_batch(
             placement = placement._replace(hazard=locate_hazard(placement.hazard, paths[0]))
         token = replace(token, compared=ledger.CORRECTION, placement=placement)
     located = [FileInDirectory(path, source.directory) for path in paths]
-    describe = describe_files(topic.name, source.directory, [load.delivery for load in batch])
+    describe = describe_files(topic.log.live_name, source.directory, [load.delivery for load in batch])
     with read_in_few_tasks(topic.log.spark, paths):
         return try_append(
             topic,
-            source.deliver(topic.name, located, describe, is_dump=bool(source.sync), may_split=len(batch) > 1),
+            source.deliver(topic.log.live_name, located, describe, is_dump=bool(source.sync), may_split=len(batch) > 1),
             token,
             listing.epoch,
             files=options,

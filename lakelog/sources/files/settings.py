@@ -25,6 +25,8 @@ from lakelog.sources.protocol import Source, list_identities
 # Names of files that are still being written. Hadoop uses ._COPYING_; suffixes are compared in lower case.
 UNFINISHED_STARTS = ("_", ".", "~$")
 UNFINISHED_ENDS = (".tmp", ".part", ".partial", ".filepart", ".crdownload", "._copying_")
+# What a file option means if it is not set.
+IMPLIED_OPTIONS = {"encoding": "utf-8", "quote": "double", "escapes": "none"}
 
 
 @dataclass(frozen=True)
@@ -112,6 +114,16 @@ class DirectorySettings(FolderOptions, Source):
 
     def __str__(self) -> str:
         return self.directory
+
+    def describe_reading(self) -> dict[str, Any]:
+        """Return the options for CSV, values and messages. Stating what an unset option means changes no value."""
+        from lakelog.ingest.messages.decoding import describe_decode
+
+        options = {}
+        for name, value in self.files.items():
+            if name != "format" and value is not None and value is not False and value != IMPLIED_OPTIONS.get(name):
+                options[name] = list(value) if isinstance(value, tuple) else value
+        return options | describe_decode(self.decode or {})
 
     def list_files(self) -> list[File]:
         """List the directory, including the files that the source does not take."""

@@ -353,7 +353,7 @@ def _append_step(
             present = select_present(topic, position.connection, skipped, at=known, ends=position.ends)
             frame = drop_skipped(frame, present)
             records = KafkaRecords(frame, position.decoding, mirrored=mirrored, single_partition=len(span) == 1)
-            deliveries = source.deliver(topic.name, records)
+            deliveries = source.deliver(topic.log.live_name, records)
             result = try_append(topic, deliveries, token, position.epoch, mapping=source.mapping)
     except ExpectedOffsetMismatch:
         if mirrored is None:

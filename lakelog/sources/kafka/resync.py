@@ -166,7 +166,7 @@ def decode_messages(
     """
     mapping = source.mapping
     records = source.deliver(
-        topic.name, KafkaRecords(messages, decoding, partial=mapping.partial), as_tombstones=only_keys
+        topic.log.live_name, KafkaRecords(messages, decoding, partial=mapping.partial), as_tombstones=only_keys
     )
     with tables.translate_errors(topic.name), tables.translate_input_errors():
         opened = open_records(topic.spark, records, FileOptions(mapping=mapping), topic.types)

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Mapping
 from dataclasses import dataclass, field
-from typing import ClassVar, NamedTuple
+from typing import Any, ClassVar, NamedTuple
 
 from lakelog.model.mapping import RowMapping
 from lakelog.model.toml_tables import NonEmpty, SettingType
@@ -84,6 +84,12 @@ class KafkaSettings(Source):
     def identity(self) -> str:
         """The source's identifier in the ledger and in a mirror's log state."""
         return f"kafka {self.name or self.topic}"
+
+    def describe_reading(self) -> dict[str, Any]:
+        """Return the formats of the messages, and their options."""
+        from lakelog.ingest.messages.decoding import describe_decode
+
+        return describe_decode(self.decode)
 
     def fetch_end_offsets(self) -> dict[int, int] | None:
         """Return each partition's end offset, or None if only Spark can tell. See `WatchedKafkaSource`."""

@@ -20,7 +20,7 @@ from lakelog.sources.moved import require_unmoved
 from lakelog.sources.protocol import build_result
 from lakelog.sources.table.commits import Commit, Kind, classify_commits, needs_load
 from lakelog.sources.table.lineage import EXTRA_HISTORY, find_earlier_read, get_table_id, is_same_table
-from lakelog.sources.table.settings import TableSettings
+from lakelog.sources.table.settings import DELETE, TableSettings
 from lakelog.sources.table.staging import Start, must_go_back
 from lakelog.storage import tables
 from lakelog.storage.session_conf import run_foreign_query
@@ -134,13 +134,13 @@ def find_position(topic: TopicContext, source: TableSettings) -> TablePosition:
 
 
 def find_start(properties: Mapping[str, str], source: TableSettings) -> Start | None:
-    """Return the version that a staging table had when the topic replaced another."""
+    """Return the version at which the backfill that built the topic has chosen to start."""
     stored = TABLE_STARTS.read(properties).get(source.identity)
-    return Start(**stored) if stored and source.has_events else None
+    return Start(**stored) if stored and source.removed_rows != DELETE else None
 
 
 def _read_from_start(topic: TopicContext, source: TableSettings, location: str) -> dict[int, Commit]:
-    """Return the commits from a staging table's `Start` on, or none if the table still has that batch."""
+    """Return the commits from a backfill's `Start` on, or none if the newest version will do."""
     start = find_start(topic.properties, source)
     if start is None or tables.read_latest_version(topic.spark, source.ref) <= start.version:
         return {}

@@ -96,8 +96,9 @@ class VersionReader:
         source = self.source
         versions = records.plan.versions
         keeps_keys = source.removed_rows == DELETE
-        describe = describe_versions(self.topic.name, source, self.position.commits, versions[-1])
-        deliver = functools.partial(source.deliver, self.topic.name, rows, describe, keeps_keys=keeps_keys)
+        name = self.topic.log.live_name
+        describe = describe_versions(name, source, self.position.commits, versions[-1])
+        deliver = functools.partial(source.deliver, name, rows, describe, keeps_keys=keeps_keys)
         if source.transform is None or len(versions) > 1:
             return deliver(may_split=True)
         (version,) = versions

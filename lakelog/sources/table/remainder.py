@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Collection, Mapping, Sequence
 from dataclasses import replace
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, Any
 
 from lakelog.errors import LakelogError, NotFound
 from lakelog.ingest.inputs.mapping import parse_known_columns
@@ -29,7 +29,7 @@ from lakelog.sources.table.position import find_consumed_version, find_position,
 from lakelog.sources.table.restores import list_loaded_versions
 from lakelog.sources.table.reverted import drop_reverted_events, list_reverted_versions
 from lakelog.sources.table.settings import DELETE, TableSettings
-from lakelog.sources.table.staging import Handover, plan_handover
+from lakelog.sources.table.staging import Handover, plan_handover, plan_replay
 from lakelog.sources.table.versions import compare_files, read_feed
 from lakelog.storage import change_feed, history, tables
 from lakelog.storage.session_conf import run_foreign_query
@@ -41,6 +41,8 @@ if TYPE_CHECKING:
 
 # The number of commits among which to look for a table's last delivery.
 RECENT_COMMITS = 20
+# The number of commits that a backfill of a topic without ordering columns reads again in their order.
+MAX_REPLAYED_COMMITS = 10_000
 
 
 def find_table_remainder(topic: TopicContext, source: TableSettings) -> Remainder:
@@ -57,6 +59,9 @@ def find_table_remainder(topic: TopicContext, source: TableSettings) -> Remainde
         )
     elif source.has_events:
         handover = _plan_handover(topic, source, skipped)
+    is_unordered = not topic.rule.versioned and source.removed_rows != DELETE
+    if is_unordered and source.starting_version is None and handover.start is None:
+        handover = handover._replace(start=_plan_replay(topic, source))
     deletes_keys = source.removed_rows == DELETE and not is_guess(source, properties)
     return Remainder(
         has_all_rows=deletes_keys and source.transform is None,
@@ -83,6 +88,25 @@ def _plan_handover(topic: TopicContext, source: TableSettings, skipped: Collecti
         consumed = start.version - 1
     repeats_reverted = not reverted.issubset(skipped)
     return plan_handover(topic.name, str(source), commits, consumed=consumed, repeats_reverted=repeats_reverted)
+
+
+def _plan_replay(topic: TopicContext, source: TableSettings) -> Mapping[str, Any] | None:
+    """Return the start from which the table's appends can be read again in their order, if there is one."""
+    try:
+        commits = read_commits(topic.spark, source.ref, MAX_REPLAYED_COMMITS)
+        start = plan_replay(list(commits.values()))
+        if start is None:
+            return None
+        if any(commit.kind is Kind.MAINTENANCE for version, commit in commits.items() if version > start.version):
+            # After a compaction, VACUUM may have removed the files. The filter makes Spark open each of them.
+            with change_feed.translate_missing_files(source.ref):
+                history.read_pinned(topic.spark, source.ref, start.version).filter("rand() < 0.5").count()
+            if not _can_repeat_from(topic, source, start.version + 1):
+                return None
+    except LakelogError:
+        # A read of the whole table stops if it has to choose between the rows of a key.
+        return None
+    return start._asdict()
 
 
 def _can_repeat_from(topic: TopicContext, source: TableSettings, first: int) -> bool:

@@ -113,6 +113,8 @@ def drop_reverted_events(
     Raises:
         NotFound: Those events can no longer be told from the others.
     """
+    if version is not None:
+        position = replace(position, skipped={item for item in position.skipped if item <= version})
     if not source.has_events or not position.skipped:
         return rows
     with change_feed.translate_missing_files(source.ref):

@@ -1,7 +1,10 @@
-"""Keep the batch that a staging table has during ``init --replace``. No I/O.
+"""Choose the version at which a backfill starts to read a table of events, if that is not the newest. No I/O.
 
-A replacement counts on its first run to load that batch again, but the table's writer may have replaced it by then.
-So the replacement records the table's version, and the first run starts there.
+A backfill counts on loading a staging table's batch again, but the table's writer may have replaced it by then. So it
+records the table's version, and its load starts there.
+
+A topic without ordering columns relies on the order of the table's appends, which a read of the whole table loses. So
+its backfill starts before those appends.
 """
 
 from __future__ import annotations
@@ -18,10 +21,14 @@ NO_CONDITION = ("", "[]", '["true"]', "true")
 
 
 class Start(NamedTuple):
-    """The version that a replacement reads first, and the `Commit.fingerprint` of its commit."""
+    """The version that a replacement reads first, and the `Commit.fingerprint` of its commit.
+
+    With ``is_replayed``, it does so even if the table still has all rows of that version.
+    """
 
     version: int
     commit: str
+    is_replayed: bool = False
 
 
 class Handover(NamedTuple):
@@ -80,7 +87,19 @@ def plan_handover(
     return Handover(None, warnings)
 
 
+def plan_replay(commits: Sequence[Commit]) -> Start | None:
+    """Return the version after which rows were only appended, given the commits oldest first. None if none were."""
+    first = commits[0]
+    for commit in commits[1:]:
+        if commit.may_remove_rows or commit.may_redefine_columns:
+            first = commit
+    if not _list_deliveries([commit for commit in commits if commit.version > first.version]):
+        return None
+    return Start(first.version, first.fingerprint, is_replayed=True)
+
+
 def must_go_back(start: Start, commits: Mapping[int, Commit]) -> bool:
-    """Return whether the table, given its commits from ``start`` on, is the same one and has been cleared since."""
+    """Return whether to read ``start`` first, given the commits from there on. The table must be the same one."""
     is_same = start.version in commits and commits[start.version].fingerprint == start.commit
-    return is_same and any(clears_table(commit) for version, commit in commits.items() if version > start.version)
+    is_cleared = any(clears_table(commit) for version, commit in commits.items() if version > start.version)
+    return is_same and (start.is_replayed or is_cleared)

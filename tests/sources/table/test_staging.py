@@ -4,7 +4,7 @@ import pytest
 
 from lakelog.sources.table import TableSource
 from lakelog.sources.table.commits import Kind
-from lakelog.sources.table.staging import Handover, Start, clears_table, must_go_back, plan_handover
+from lakelog.sources.table.staging import Handover, Start, clears_table, must_go_back, plan_handover, plan_replay
 from tests.sources.table.made_up import make_commit
 from tests.sources.table.writers import ForeignTable, load
 
@@ -39,7 +39,24 @@ def test_which_commits_clear_a_table():
 @pytest.mark.parametrize("names", ["fill", "append overwrite optimize", "append truncate append", "append empty"])
 def test_the_newest_version_of_a_staging_table_is_recorded(names):
     newest = make_history(names)[-1]
-    assert plan(names) == Handover({"version": newest.version, "commit": newest.fingerprint}, [])
+    assert plan(names) == Handover({"version": newest.version, "commit": newest.fingerprint, "is_replayed": False}, [])
+
+
+@pytest.mark.parametrize(
+    ("names", "first"),
+    [
+        ("append", None),
+        ("append optimize", None),
+        ("append append trim", None),
+        ("append append optimize append", 0),
+        ("append trim append append", 1),
+    ],
+)
+def test_appends_are_replayed_from_the_last_removal(names, first):
+    commits = make_history(names)
+    start = plan_replay(commits)
+    assert start == (None if first is None else Start(first, commits[first].fingerprint, is_replayed=True))
+    assert start is None or must_go_back(start, dict(enumerate(commits)))
 
 
 @pytest.mark.parametrize("names", ["append", "fill append", "append overwrite append trim", "fill day"])

@@ -1,0 +1,137 @@
+"""What a backfill knows of how its rows were loaded: with which read options, from which input, and since when."""
+
+import json
+from types import SimpleNamespace
+
+import pytest
+
+from lakelog import Refused
+from lakelog.backfill.lost_rows import Gap, list_copied_appends, list_untraced
+from lakelog.log.stored_rows import Span
+from lakelog.model.loads import BatchRow
+from lakelog.sources import loaded_with
+from lakelog.sources.configured import parse_source
+from tests.backfill.project import Project
+
+pytestmark = pytest.mark.filterwarnings("ignore::lakelog.LakelogWarning")
+
+CENTS = "id, line, email, amount * 100 AS amount"
+KAFKA = {"kafka": "orders", "bootstrap_servers": "localhost:9092"}
+
+
+def describe(settings):
+    return loaded_with.describe_options(parse_source(settings, "source", "/"))
+
+
+@pytest.mark.parametrize(
+    ("before", "after", "changed"),
+    [
+        ({"date_format": "dd/MM/yyyy"}, {"date_format": "MM/dd/yyyy"}, ["date_format"]),
+        ({"date_format": "dd/MM/yyyy"}, {"date_format": ["yyyyMMdd", "dd/MM/yyyy"]}, []),
+        ({"date_format": ["yyyyMMdd", "dd/MM/yyyy"]}, {"date_format": "dd/MM/yyyy"}, ["date_format"]),
+        ({"delimiter": " "}, {"delimiter": "\t"}, ["delimiter"]),
+        ({}, {"null": ""}, ["null"]),
+        ({}, {"skip_lines": 0}, ["skip_lines"]),
+        ({}, {"decimal_comma": True}, ["decimal_comma"]),
+        ({}, {"quote": "none"}, ["quote"]),
+        ({}, {"quote": "double", "escapes": "none", "decimal_comma": False, "format": "csv", "pattern": "*.csv"}, []),
+        ({"decode": "json"}, {"decode": {"key": "json", "value": "debezium"}}, ["decode.value"]),
+    ],
+)
+def test_a_read_option_is_a_change_if_earlier_values_may_differ(before, after, changed):
+    stored = json.loads(json.dumps(describe({"directory": "/in", **before})))
+    changes = loaded_with._compare("in", stored, describe({"directory": "/in", **after}))
+    assert [change.option for change in changes] == changed
+
+
+def test_the_record_has_neither_a_schema_file_nor_the_registry():
+    decode = {"value": "avro:/checkout/orders.avsc"}
+    assert describe({**KAFKA, "decode": decode}) == {"decode.value": "avro"}
+    decode = {"value": "avro", "schema.registry.url": "http://localhost:8081"}
+    assert describe({**KAFKA, "decode": decode}) == {"decode.value": "avro"}
+
+
+def build_appends(rows, entries=()):
+    """Describe one partition by each batch row's first offset, end and further fields, and by its ledger's offsets."""
+    return SimpleNamespace(
+        rows=[BatchRow("b", 0, 0, end, 0, 0, {"records": end - first, **more}) for first, end, more in rows],
+        entries=[SimpleNamespace(offsets={0: Span(*offsets)}) for offsets in entries],
+    )
+
+
+def test_offsets_are_traced_to_their_sources_after_a_copy_or_a_truncation():
+    copied = build_appends([(0, 9, {"copy_of": "old", "sourced": [[0, 2], [3, 7]]}), (9, 12, {})], [(9, 12)])
+    assert (list_copied_appends(copied), list_untraced({0: 12}, copied)) == ([Gap(0, 2, 3), Gap(0, 7, 9)], [])
+
+    unrecorded = build_appends([(0, 9, {"copy_of": "old"}), (9, 12, {})], [(9, 12)])
+    assert (list_copied_appends(unrecorded), list_untraced({0: 12}, unrecorded)) == ([], [Gap(0, 0, 9)])
+
+    truncated = build_appends([(9, 12, {})], [(0, 4), (0, 4), (5, 9), (9, 12)])
+    assert list_untraced({0: 12}, truncated) == [Gap(0, 4, 5)]
+
+
+@pytest.mark.long
+def test_rows_of_an_archived_file_do_not_bypass_a_corrected_date_format(lake, tmp_path):
+    project = Project(
+        lake, tmp_path / "in", value="line INT, email DATE, amount BIGINT", source={"date_format": "d/M/yyyy"}
+    )
+    project.deliver("day1.csv", "1,1,3/4/2020,10")
+    project.load("day2.csv", "2,1,5/6/2020,20")
+    archived = (project.folder / "day1.csv").rename(tmp_path / "day1.csv")
+
+    project.source["date_format"] = "M/d/yyyy"
+    error = project.stop(Refused)
+    assert error.details["rows"] == 1
+    assert 'was "d/M/yyyy", and is "M/d/yyyy"' in str(error)
+
+    archived.rename(project.folder / "day1.csv")
+    project.backfill()
+    assert project.read("id, month(email)") == [(1, 3), (2, 5)]
+
+
+@pytest.mark.long
+@pytest.mark.parametrize(("partitions", "doubted"), [(1, "deliver 2 rows"), (2, "deliver up to 3 rows")])
+def test_direct_appends_from_before_a_copy_are_kept(lake, tmp_path, partitions, doubted):
+    project = Project(lake, tmp_path / "in")
+    project.load("day1.csv", "1,1,a,10", "2,1,b,20")
+    project.topic.append([{"id": key, "line": 1, "email": "x", "amount": key * 11} for key in (2, 7)])
+    lake.copy_topic("orders", "renamed", partitions=partitions)
+    project.name = "renamed"
+    project.config["topics"] = {"renamed": project.section}
+    lake.apply(project.config)
+    project.run()
+
+    project.source["select"] = CENTS
+    assert doubted in str(project.stop(Refused))
+    del project.source["select"]
+    assert project.backfill().kept == 2
+    assert project.read() == [(1, 10), (2, 22), (7, 77)]
+
+
+@pytest.mark.long
+def test_an_erased_keys_waiting_event_stays_out_of_every_backfill(lake, tmp_path):
+    events = str(tmp_path / "events")
+
+    def add(*rows):
+        frame = lake.spark.createDataFrame(list(rows), "id BIGINT, line INT, email STRING, amount BIGINT")
+        frame.coalesce(1).write.format("delta").mode("append").save(events)
+
+    add((1, 1, "a", 10), (2, 1, "b", 20))
+    source = {"table": events, "removed_rows": "ignore"}
+    project = Project(lake, tmp_path / "unused", sources=[source], order_by="line")
+    project.run()
+    add((1, 2, "a", 11))
+    assert project.topic.erase({"id": 1}).unread_input == []
+    add((3, 1, "c", 30))
+
+    with pytest.warns(Warning, match="left out as erased may be new"):
+        project.backfill()
+    assert project.read() == [(2, 20), (3, 30)]
+
+    source["select"] = CENTS
+    project.backfill()
+    assert project.read() == [(2, 2000), (3, 3000)]
+
+    add((1, 3, "a", 12))
+    project.run()
+    assert project.read() == [(1, 1200), (2, 2000), (3, 3000)]
