@@ -90,6 +90,7 @@ def test_options_reach_the_reader_from_every_entry_point(lake, cli, tmp_path, mo
     for command in (f"append t 9.csv 10.csv {flags} --file-order 'given'", "append t"):
         result = cli(command)
         assert (result.code, result.err) == (0, "Warning: Detected the CSV delimiter ';'.\n")
-    entry.main(shlex.split(f"append --topic t {flags} --file-order given {tmp_path}/9.csv {tmp_path}/10.csv"))
+    again = f"--file-order given --token again {tmp_path}/9.csv {tmp_path}/10.csv"
+    entry.main(shlex.split(f"append --topic t {flags} {again}"))
     rows = lake.topic("t").read().orderBy("offset").selectExpr("string(key) || ' ' || string(value)").collect()
     assert [row[0] for row in rows] == EXPECTED * 3

@@ -156,6 +156,7 @@ def test_truncate_of_an_empty_topic_is_remembered(lake):
 def test_truncate_with_mapping_and_quarantine(lake, tmp_path):
     suites = write(tmp_path, "orders", append=[row_rule("positive", "id > 0")])
     config = {**POSITION_ORDERING, "quality.suites": suites, "quality.on.failure": "quarantine"}
+    config["quarantine.raw"] = "input"
     topic = lake.create_topic("orders", key="id BIGINT", value="status STRING", settings={**config, **ANY_TIME})
     unavailable = build_change("u", 3, 40, "__debezium_unavailable_value")
     messages = [build_change("r", 1, 10), build_change("t", None, 20), build_change("c", 2, 30), unavailable]
