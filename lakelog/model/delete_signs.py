@@ -21,6 +21,8 @@ DELETED_NAME = re.compile(
 )
 # The subjects that mean the row itself. A column such as photo_deleted is about something else.
 ROW_SUBJECT = re.compile(r"((is|was|soft|hard|row|record|cdc|date|time)_)*")
+# The structs in which an event has its row.
+WRAPPER_NAMES = ("after", "data", "payload", "record", "row")
 NEGATED = re.compile(r"(^|_)(not|non|un)_")
 DELETE_WORDS = ("d", "del", "delete", "deleted", "remove", "removed", "-d")
 INSERT_WORDS = ("i", "c", "r", "insert", "inserted", "create", "created", "add", "+i")
@@ -99,10 +101,25 @@ def list_delete_words(name: str, condition: str = "") -> list[str]:
         return list(DELETE_WORDS)
     if is_deleted_name(name):
         # Access and Visual Basic write true as -1.
-        return [*TRUE_WORDS, "-1"] if re.search(r"\s=\s*1$", condition) else list(TRUE_WORDS)
+        return [*TRUE_WORDS, "-1"] if not condition or tests_for_one(condition) else list(TRUE_WORDS)
     listed = [word for word in DELETE_WORDS if f"'{word}'" in condition.lower().replace('"', "'")]
     # This word may have been guessed from the word for an insert.
     return [*listed, "remove"] if "delete" in listed else listed
+
+
+def tests_for_one(condition: str) -> bool:
+    """Return whether a condition on a flag ends in ``= 1``, and so misses a -1."""
+    return re.search(r"(?<![!<>=])==?\s*1\s*$", condition) is not None
+
+
+def is_metadata(name: str) -> bool:
+    """Return whether a struct's name says that it has facts about its row."""
+    return name.lower().endswith(("meta", "metadata"))
+
+
+def describes_row(name: str) -> bool:
+    """Return whether a struct holds the row itself or facts about it, as opposed to a related row."""
+    return is_metadata(name) or name.lower() in (*WRAPPER_NAMES, "cdc", "header", "_airbyte_data")
 
 
 def is_deleted_name(name: str, topic: str = "") -> bool:
@@ -161,6 +178,8 @@ def _read_flag(marker: DeleteMarker, type_name: str, rows: Rows, topic: str) -> 
         comparison = {0: "IS NOT NULL", 1: f"!= {literals}"}.get(len(blanks), f"NOT IN ({literals})")
         marker = marker._replace(condition=f"{column} {comparison}", live=blanks)
         others = [text for text in others if not re.search(r"\d", text)]
+    elif type_name in INTEGER_TYPES and "-1" in texts and "1" not in texts:
+        marker = marker._replace(condition=f"{column} = -1", words=("-1",))
     elif type_name in INTEGER_TYPES:
         marker = marker._replace(condition=f"{column} = 1", words=("1",))
     elif type_name != "boolean":

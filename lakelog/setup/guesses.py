@@ -10,7 +10,7 @@ from lakelog.errors import NOTHING_WRITTEN, InvalidRequest
 from lakelog.ingest.columns import fold_name, is_struct
 from lakelog.model import proposals
 from lakelog.model.change_feeds import find_feed
-from lakelog.model.delete_signs import DeleteMarker, find_markers
+from lakelog.model.delete_signs import WRAPPER_NAMES, DeleteMarker, find_markers, is_metadata
 from lakelog.model.hints import name_invocation, name_option, spell_option
 from lakelog.model.mapping import RowMapping, parse_lift
 from lakelog.model.names import quote_identifier
@@ -20,8 +20,6 @@ from lakelog.sources.sample import Proposal, Sample
 from lakelog.storage.change_feed import FEED_COLUMNS
 
 MAX_CANDIDATES = 4
-# The structs in which an event has its row.
-WRAPPER_NAMES = ("after", "data", "payload", "record", "row")
 
 
 class Doubt(NamedTuple):
@@ -94,14 +92,10 @@ def list_markers(topic: str, unmapped: Sample, mapping: RowMapping) -> list[Dele
     markers = find_markers(list_types(unmapped.schema), unmapped.rows, topic=topic)
     lifted = [lift[0] for item in mapping.select if (lift := parse_lift(item)) and lift[1] is None]
     for column in unmapped.schema:
-        is_envelope = _is_metadata(column.name) and (bool(lifted) or proposals.is_loader_column(column.name))
+        is_envelope = is_metadata(column.name) and (bool(lifted) or proposals.is_loader_column(column.name))
         if ((column.name,) in lifted or is_envelope) and is_struct(column.dataType):
             markers += find_markers(list_types(column.dataType), unmapped.rows, topic=topic, parent=column.name)
     return markers
-
-
-def _is_metadata(name: str) -> bool:
-    return name.lower().endswith(("meta", "metadata"))
 
 
 def _guess_order(guesses: Guesses, types: dict[str, str], keys: Sequence[str], unmapped: Sample) -> None:
@@ -183,7 +177,7 @@ def propose_select(sample: Sample) -> Proposal | None:
         return None
     wrappers = []
     for column in sample.schema:
-        if is_struct(column.dataType) and not _is_metadata(column.name):
+        if is_struct(column.dataType) and not is_metadata(column.name):
             wrappers.append(column.name)
     if len(wrappers) != 1:
         return None

@@ -14,9 +14,9 @@ from lakelog.api.binding.lake_table import LakeTable
 from lakelog.api.operations.appending.native_writer import NativeWriter
 from lakelog.errors import LakelogError
 from lakelog.ingest.columns import list_names
+from lakelog.ingest.inputs.ignored_deletes import list_marker_columns
 from lakelog.ingest.inputs.opening import list_paths
 from lakelog.ingest.inputs.tabular import CORRUPT
-from lakelog.ingest.staging.ignored_deletes import list_marker_columns
 from lakelog.ingest.staging.native import MAX_BYTES, MAX_RECORDS
 from lakelog.log.append import AppendOptions
 from lakelog.log.ledger import SourceToken

@@ -153,7 +153,6 @@ def test_a_column_that_only_the_old_job_filled_stops_the_takeover(shop):
     with pytest.raises(LakelogError, match="lacks created, for which every row.*accept_differences") as stop:
         shop.lake.adopt("orders", shop.table, **options)
     assert (stop.value.name, shop.read()) == ("SOURCE_DIFFERS", before)
-    shop.lake.delete_topic("orders")
 
     shop.adopt(kept="")
     with pytest.raises(InvalidRequest, match="lacks created, for which every row") as stop:

@@ -41,9 +41,17 @@ from lakelog.ingest.messages.text_keys import OTHER_KEY_WARNING, decode_text_key
 from lakelog.ingest.options import ValueFormats
 from lakelog.ingest.request import DOUBTFUL_DELETE, RecordSource
 from lakelog.ingest.values.conversion import convert_column
+from lakelog.ingest.values.numbers import INTEGERS
 from lakelog.model.change_feeds import find_feed
 from lakelog.model.changes import UNAVAILABLE
-from lakelog.model.delete_signs import NO_TIME, is_deleted_name, is_deletion_time, list_delete_words, quote_column
+from lakelog.model.delete_signs import (
+    NO_TIME,
+    is_deleted_name,
+    is_deletion_time,
+    list_delete_words,
+    quote_column,
+    tests_for_one,
+)
 from lakelog.model.mapping import (
     DMS,
     DMS_FULL_LOAD,
@@ -97,10 +105,13 @@ def apply_mapping(
         source, mapping, types, seen, raw=raw, ignore_unknown=ignore_unknown, is_filtered=is_filtered, own_flag=own_flag
     )
     targets = flatten_types(types)
+    reads_deletes = bool(mapping.delete_when or mapping.preset)
+    if not reads_deletes and (mapping.excluded or not mapping.keeps_all_columns):
+        table = table.keep_delete_marks()
     table = _select_columns(table, mapping, hidden, targets)
     table = expand_structs(table, tuple(side for side in ("key", "value") if side not in targets))
     # An expression may be nondeterministic, so the rows have to be evaluated exactly once.
-    origin = replace(table.origin, repeatable=False, reads_deletes=bool(mapping.delete_when or mapping.preset))
+    origin = replace(table.origin, repeatable=False, reads_deletes=reads_deletes)
     return replace(table, origin=origin, mapped=True)
 
 
@@ -435,6 +446,8 @@ def _mark_doubtful_deletes(table: TabularInput, condition: str, matches: Column)
     )
     is_time = is_deleted_name(path[-1]) and is_deletion_time(path[-1], type_name)
     words = list_delete_words(path[-1], condition) if type_name == "string" and not is_time else []
+    if type_name in INTEGERS and is_deleted_name(path[-1]) and not is_time and tests_for_one(condition):
+        words = ["-1"]
     warning = F.when(~is_delete & F.lower(F.trim(text)).isin(words), missed)
     if is_time or re.search(r"(?i)\bNOT\s+NULL\b|\bisnotnull\b", condition):
         emptied = F.concat(

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Mapping
+from collections.abc import Collection, Mapping
 from dataclasses import dataclass, replace
 from typing import TYPE_CHECKING, Any
 
@@ -17,7 +17,8 @@ from lakelog.ingest.columns import (
     list_names,
     match_names,
 )
-from lakelog.ingest.request import REST_OF_FILE, Request
+from lakelog.ingest.inputs.ignored_deletes import describe_ignored_deletes
+from lakelog.ingest.request import MARKED_ROW, REST_OF_FILE, Request
 from lakelog.ingest.values.conversion import (
     build_unknown_column_error,
     cast_column,
@@ -31,6 +32,7 @@ from lakelog.model.names import quote_identifier
 from lakelog.model.records import HEADERS, Types, build_not_null_sql, coalesce_problems
 from lakelog.model.spark_functions import F
 from lakelog.model.text import choose_hint
+from lakelog.model.widening import build_struct
 
 if TYPE_CHECKING:
     from pyspark.sql import Column, DataFrame
@@ -126,7 +128,19 @@ class TabularInput:
         Raises:
             InvalidRequest: A key column is missing, or a column is unknown or has an incompatible type.
         """
-        return self.match_columns(types)._convert(types, raw=raw, ignore_unknown=ignore_unknown)
+        table = self.match_columns(types)
+        if ignore_unknown and not self.origin.reads_deletes:
+            table = table.keep_delete_marks(without=flatten_types(types))
+        return table._convert(types, raw=raw, ignore_unknown=ignore_unknown)
+
+    def keep_delete_marks(self, without: Collection[str] = ()) -> TabularInput:
+        """Put the marks of deletes into `MARKED_ROW`, so that staging sees them although their columns are dropped."""
+        dropped = {name: kind for name, kind in self.columns.items() if name not in without}
+        sentence = describe_ignored_deletes(build_struct(dropped))
+        if sentence is None:
+            return self
+        earlier = get_column(self.rows, EXTRA + MARKED_ROW, "string")
+        return self.with_rows(self.rows.withColumn(EXTRA + MARKED_ROW, F.coalesce(earlier, sentence)))
 
     def _convert(self, types: Types, *, raw: bool, ignore_unknown: bool) -> Request:
         from pyspark.sql.types import StructType

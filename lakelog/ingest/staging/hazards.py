@@ -10,16 +10,16 @@ from typing import TYPE_CHECKING
 
 from lakelog.ingest.columns import build_names_sql, list_names
 from lakelog.ingest.files.file_order import format_file_path
-from lakelog.ingest.inputs.tabular import flatten_type
-from lakelog.ingest.request import DOUBTFUL_DELETE, DOUBTFUL_TEXT, IGNORED_VALUES, LEADING_ZEROS, Request
+from lakelog.ingest.inputs.ignored_deletes import describe_ignored_deletes
+from lakelog.ingest.inputs.tabular import flatten_type, get_column
+from lakelog.ingest.request import DOUBTFUL_DELETE, DOUBTFUL_TEXT, IGNORED_VALUES, LEADING_ZEROS, MARKED_ROW, Request
 from lakelog.ingest.staging.examples import find_affected
-from lakelog.ingest.staging.ignored_deletes import describe_ignored_deletes
 from lakelog.ingest.staging.missing_columns import describe_missing, find_losses
 from lakelog.ingest.values.texts import is_number
 from lakelog.model import soft_deletes
 from lakelog.model.config import INFERRED
 from lakelog.model.delete_signs import list_delete_words
-from lakelog.model.hazards import Hazard, apply_policy, is_reported, locate_hazard
+from lakelog.model.hazards import MAX_EXAMPLES, Hazard, apply_policy, is_reported, locate_hazard
 from lakelog.model.hints import cli_hint, configure_hint, locate_source_option
 from lakelog.model.input_settings import (
     AMBIGUOUS_TEXT,
@@ -44,7 +44,6 @@ if TYPE_CHECKING:
 # The prefix of the bitmasks of absent value fields. Bit 0 of each is set if the record has no value at all.
 MASK_PREFIX = "absent_mask_"
 FIELDS_PER_MASK = 62
-MARKED_ROW = "warning_marked_row"
 # The warning columns whose sentences are hazards, with their kinds.
 DOUBTS = {DOUBTFUL_DELETE: MISSED_DELETE, DOUBTFUL_TEXT: AMBIGUOUS_TEXT, MARKED_ROW: IGNORED_DELETE}
 
@@ -79,7 +78,10 @@ def _mark_doubts(log: TopicLog, request: Request) -> DataFrame:
         rows = rows.withColumn(DOUBTFUL_TEXT, F.when(is_live, F.col(DOUBTFUL_TEXT)))
     # The copy of a database or of a Kafka topic has the rows of its original, whatever they say.
     is_copy = request.changes is not None or request.mirrored is not None
-    if not (request.reads_deletes or is_copy) and (sentence := describe_ignored_deletes(log.types.value)) is not None:
+    if request.reads_deletes or is_copy:
+        rows = rows.drop(MARKED_ROW) if MARKED_ROW in rows.columns else rows
+    elif (sentence := describe_ignored_deletes(log.types.value, ["value"])) is not None or MARKED_ROW in rows.columns:
+        sentence = F.coalesce(get_column(rows, MARKED_ROW, "string"), F.lit(sentence))
         rows = rows.withColumn(MARKED_ROW, F.when(is_live & F.col("src").isNotNull(), sentence))
     unreported = [name for name, kind in DOUBTS.items() if not is_reported(log.config, kind)]
     return rows.drop(*unreported) if unreported else rows
@@ -115,10 +117,15 @@ def check_hazards(
     if is_files:
         hazards |= dict.fromkeys(_describe_new_flags(request.new_columns), 0)
     for group in groups:
-        for name, kind in DOUBTS.items():
-            if sentence := group.asDict().get(name):
-                doubt = Hazard(sentence, kind=kind, file=format_file_path(group["src"] or "") if is_files else "")
-                hazards[doubt] = hazards.get(doubt, 0) + group["all"]
+        for name in DOUBTS:
+            sentence = group.asDict().get(name)
+            if sentence in hazards:
+                hazards[sentence] += group["all"]
+            elif sentence:
+                file = format_file_path(group["src"] or "") if is_files else ""
+                # One sentence may quote each of many values, so only the first few get a query.
+                shown = accepted if len(hazards) < MAX_EXAMPLES else None
+                hazards[_describe_doubt(name, sentence, file, shown)] = group["all"]
         if sentence := group.asDict().get(IGNORED_VALUES):
             hazards[_describe_flagged(log, sentence, accepted)] = hazards.get(sentence, 0) + group["all"]
     for mask in dict.fromkeys(filter(None, masks.values())):
@@ -150,6 +157,14 @@ def check_hazards(
             else:
                 notices[str(hazard)] = count
     return notices | apply_policy(log, add_row_hazards(log, hazards, of_rows))
+
+
+def _describe_doubt(column: str, sentence: str, file: str, rows: DataFrame | None) -> Hazard:
+    """Return the hazard of a sentence in one of the `DOUBTS`, with examples from ``rows``."""
+    hazard = Hazard(sentence, kind=DOUBTS[column], file=file)
+    if rows is not None:
+        hazard.examples = find_affected(rows.filter(F.col(column) == sentence).select("key")).examples
+    return hazard
 
 
 def _describe_flagged(log: TopicLog, sentence: str, accepted: DataFrame) -> Hazard:

@@ -31,7 +31,7 @@ if TYPE_CHECKING:
 
 # The prefix of a hazard's column. It holds a suspect's column name, a tab and its text, and NULL in other rows.
 SUSPECT = "suspect_"
-TOTAL_LABEL = r"(?i)\A\s*(grand |sub)?totals?:?\s*\z"
+TOTAL_LABEL = r"(?i)\A\s*((grand |sub-?)?totals?|summe|gesamt(summe)?|totaal|totale)( ?\(.*\))?:?\s*\z"
 
 
 def build_suspects(log: TopicLog, request: Request, now: int) -> dict[str, Column]:
@@ -74,7 +74,7 @@ def _find_text(log: TopicLog, kind: str, field: Field, now: int) -> Column:
         return F.when(cell != F.btrim(cell, F.lit(PADDING)), cell)
     if kind == TOTAL_ROW:
         texts = [other for other in row_checks.list_fields(log, "value") if not is_number(other.type_name)]
-        is_described = F.array_contains(F.array("tombstone", *[_has_value(F.col(one.sql), one) for one in texts]), True)
+        is_described = F.array_contains(F.array("tombstone", *map(_has_description, texts)), True)
         return F.when(cell.rlike(TOTAL_LABEL) & ~is_described, cell)
 
     def is_source(number: Column) -> Column:
@@ -86,6 +86,12 @@ def _find_text(log: TopicLog, kind: str, field: Field, now: int) -> Column:
 
 def _has_value(cell: Column, field: Field) -> Column:
     return cell.isNotNull() & (cell != "") if field.type_name == "string" else cell.isNotNull()
+
+
+def _has_description(field: Field) -> Column:
+    """Test for a value that a total would not have. A text without letters, such as $1,200, may be a sum."""
+    cell = F.col(field.sql)
+    return cell.isNotNull() & cell.rlike(r"\p{L}") if field.type_name == "string" else cell.isNotNull()
 
 
 def confirm_suspects(

@@ -109,7 +109,8 @@ def open_records(
     file_names.check_mapping(records.transform, options.mapping, result.rows.columns)
     origin = typed.table.origin
     if records.on_result is not None:
-        file_names.check_load(records.transform, application.call_on_first)
+        hazards = file_names.find_hazards(records.transform, application.call_on_first)
+        origin = replace(origin, hazards=(*origin.hazards, *hazards))
     rows = result.rows
     if origin.offsets:
         rows = positions.restore_messages(rows, typed.tombstones, key)

@@ -13,6 +13,8 @@ from lakelog.ingest.transforms.code_digest import mentions
 from lakelog.ingest.transforms.failures import reject_result
 from lakelog.ingest.transforms.importing import load_function
 from lakelog.ingest.transforms.plan_warnings import reads_file_name
+from lakelog.model.hazards import Hazard
+from lakelog.model.input_settings import EMPTY_FILE_NAME
 from lakelog.model.mapping import RowMapping, find_references
 from lakelog.model.sql_tokens import tokenize
 from lakelog.model.transform import TRANSFORM, Transform
@@ -41,13 +43,14 @@ def check_function(transform: Transform, plan: str) -> None:
         raise reject_result(transform, EMPTY_NAME, _advise(transform, "path"))
 
 
-def check_load(transform: Transform, call: Callable[[], DataFrame]) -> None:
-    """Apply `check_function` to a load.
+def find_hazards(transform: Transform, call: Callable[[], DataFrame]) -> list[Hazard]:
+    """Return what `check_function` rejects as the hazard of a load.
 
     Cost: the function's code is parsed. Only if that names the call does Spark plan the result of ``call``.
     """
-    if mentions(transform, FILE_NAME_CALL):
-        check_function(transform, explain_frame(call()))
+    if not mentions(transform, FILE_NAME_CALL) or not reads_file_name(explain_frame(call())):
+        return []
+    return [Hazard(f"The transform {transform} {EMPTY_NAME}", kind=EMPTY_FILE_NAME, fix=_advise(transform, "path"))]
 
 
 def _reject_expression(transform: Transform, expression: str, used: str, field: str) -> InvalidConfig:

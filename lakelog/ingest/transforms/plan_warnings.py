@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import re
 from collections.abc import Collection
+from typing import NamedTuple
 
 from lakelog.ingest.inputs.tabular import INTERNAL
 from lakelog.ingest.transforms.advice import FILE_NAME_CALL
@@ -31,6 +32,41 @@ AGGREGATE_CALL = re.compile(
     r"|std\w*|var(?:iance|_\w+)|approx_\w+|percentile\w*|bool_\w+|bit_(?:and|or|xor)|corr|covar_\w+)"
     r"\((?:distinct )?(\w*)"
 )
+
+# A function over a window: its name, the start of its first argument, its specification, and its result's id.
+WINDOW_CALL = re.compile(r"(?:\[|, )(\w+)\((?:distinct )?(\w*).*? windowspecdefinition\((.*?)\) AS .*?(#\d+)")
+# The columns at the start of a window's specification that have no sort order.
+PARTITION_COLUMNS = re.compile(r"(?:[^,()]+#\d+L?, )*")
+RANKINGS = ("row_number", "rank", "dense_rank")
+PICKS = ("first", "last", "max_by")
+
+
+class WindowCall(NamedTuple):
+    """A function whose result for a row depends on the other rows with the same values in ``partition``."""
+
+    function: str
+    partition: tuple[str, ...]
+
+
+def list_window_calls(plan: str, ordering: Collection[str]) -> list[WindowCall]:
+    """List the window functions that combine several input rows. See `list_aggregates`.
+
+    A rank that is only filtered, like ``first``, picks a row, which lakelog then ranks against earlier ones.
+    """
+    newest = {"struct", "named_struct", *map(str.lower, ordering)}
+    operators = _list_operators_on_input(plan)
+    filters = " ".join(operator for operator in operators if operator.startswith("Filter"))
+    found = set()
+    for operator in operators:
+        if not re.match(r"(Arrow)?Window(InPandas|Python)? ", operator):
+            continue
+        for function, argument, specification, result in WINDOW_CALL.findall(operator):
+            is_filtered = function in RANKINGS and re.search(rf"{result}(?!\d)", filters)
+            if is_filtered or function in PICKS or (function == "max" and argument.lower() in newest):
+                continue
+            columns = re.findall(r"([^,]+)#\d+L?, ", PARTITION_COLUMNS.findall(specification)[0])
+            found.add(WindowCall(f"{function}()", tuple(name.strip() for name in columns)))
+    return sorted(found)
 
 
 def list_aggregates(plan: str, ordering: Collection[str]) -> list[str]:

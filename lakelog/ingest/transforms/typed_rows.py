@@ -26,7 +26,7 @@ from lakelog.ingest.inputs.tabular import (
     TabularInput,
     get_column,
 )
-from lakelog.ingest.request import Request
+from lakelog.ingest.request import DOUBTFUL_TEXT, Request
 from lakelog.ingest.staging.groups import count_warnings
 from lakelog.ingest.staging.invalid_records import read_line_numbers
 from lakelog.ingest.transforms.delete_markers import may_have_markers
@@ -36,7 +36,7 @@ from lakelog.ingest.values.texts import is_parsed, parse_text
 from lakelog.ingest.values.times import EPOCH_SCALES
 from lakelog.model import derived
 from lakelog.model.hazards import Hazard
-from lakelog.model.input_settings import ZERO_PADDED
+from lakelog.model.input_settings import AMBIGUOUS_TEXT, ZERO_PADDED
 from lakelog.model.mapping import RowMapping
 from lakelog.model.names import quote_identifier
 from lakelog.model.problems import MISMATCH_PREFIX
@@ -206,7 +206,9 @@ def _divide_rows(table: TabularInput, types: Mapping[str, DataType], *, is_decod
         valid = frames.set_columns(valid, missing)
         columns = list(dict.fromkeys([*types, *columns]))
     warnings = {**table.origin.warnings, **count_warnings(summary, groups), **_list_absences(expected, groups)}
-    hazards = (*table.origin.hazards, *_list_lost_zeros(types, warnings))
+    doubts = _list_doubtful_texts(groups)
+    warnings = {sentence: count for sentence, count in warnings.items() if sentence not in doubts}
+    hazards = (*table.origin.hazards, *_list_lost_zeros(types, warnings), *doubts)
     return TypedRows(
         replace(table, origin=replace(table.origin, warnings=warnings, hazards=hazards)),
         valid,
@@ -228,6 +230,15 @@ def _list_absences(expected: Sequence[str], groups: Sequence[Row]) -> dict[str, 
     return {
         f"{file} has no field {', '.join(names)}, so the transform got NULL.": 0 for file, names in first_files.items()
     }
+
+
+def _list_doubtful_texts(groups: Sequence[Row]) -> list[Hazard]:
+    """Make a hazard of each text that an option would read otherwise. What the function makes of it is unknown."""
+    files: dict[str, str] = {}
+    for group in sorted(groups, key=lambda group: group["src"] or ""):
+        if group["valid"] and (sentence := group.asDict().get(DOUBTFUL_TEXT)):
+            files.setdefault(sentence, format_file_path(group["src"]))
+    return [Hazard(sentence, kind=AMBIGUOUS_TEXT, file=file) for sentence, file in files.items()]
 
 
 def _list_lost_zeros(types: Mapping[str, DataType], warnings: Mapping[str, int]) -> list[Hazard]:

@@ -99,9 +99,12 @@ def test_dump_in_parts_and_the_empty_name_of_a_file(lake, tmp_path):
     assert orders.read() == [(1, "2020-01-05/*"), (2, "2020-01-05/*")]
     del orders.source["select"]
     asks_spark = True
-    with pytest.raises(InvalidRequest, match=r"calls input_file_name\(\), which is empty here"):
+    with pytest.raises(InvalidRequest, match=r"calls input_file_name\(\), which is empty here") as stop:
         orders.run()
     assert orders.read() == [(1, "2020-01-05/*"), (2, "2020-01-05/*")]
+    orders.topic.resume(accept=stop.value.details["accept"])
+    orders.run()
+    assert orders.read() == [(1, ""), (2, "")]
     with pytest.raises(InvalidRequest, match=r"which is empty here.*F.lit\(delivery.path\)"):
         lake.init("other", tmp_path / "in", transform=clean, key_columns="id", sync=True, recursive=True)
 

@@ -5,7 +5,7 @@ import pytest
 from lakelog import InvalidRequest
 from lakelog.ingest.inputs.plans import explain_frame
 from lakelog.ingest.inputs.tabular import INTERNAL
-from lakelog.ingest.transforms.plan_warnings import list_aggregates
+from lakelog.ingest.transforms.plan_warnings import list_aggregates, list_window_calls
 from lakelog.model.spark_functions import F
 from tests.ingest.transforms.shop import read_table
 
@@ -41,6 +41,47 @@ def test_aggregates_in_real_plans(spark):
     ]:
         plan = explain_frame(result)
         assert list_aggregates(plan, ()) == expected, plan
+
+
+ORDERED = "rev#4 ASC NULLS FIRST, specifiedwindowframe(RowFrame, unboundedpreceding$(), currentrow$())"
+
+
+@pytest.mark.parametrize(
+    ("call", "above", "expected"),
+    [
+        (f"sum(qty#2) windowspecdefinition(id#1L, my shop#3, {ORDERED})", "", [("sum()", ("id", "my shop"))]),
+        (f"lag(qty#2, -1, null) windowspecdefinition((id#1 % 2), {ORDERED})", "", [("lag()", ())]),
+        (f"row_number() windowspecdefinition({ORDERED})", "Filter (n#70 = 1)", [("row_number()", ())]),
+        (f"row_number() windowspecdefinition(id#1, {ORDERED})", "Filter (n#7 = 1)", []),
+        (f"max(rev#4) windowspecdefinition(id#1, {ORDERED})", "", []),
+        (f"first(qty#2, false) windowspecdefinition(id#1, {ORDERED})", "", []),
+    ],
+)
+def test_only_windows_that_combine_rows_count(call, above, expected):
+    operators = f"{above}\n+- Window [{call} AS n#7], [id#1]\n   +- LogicalRDD [id#1, {INTERNAL}src#9]"
+    assert list_window_calls(f"== Optimized Logical Plan ==\n{operators}\n== Physical Plan ==", ["rev"]) == expected
+
+
+@pytest.mark.long
+def test_a_window_stops_only_if_it_has_earlier_rows(lake, tmp_path):
+    def add_balance(df):
+        newest = df.selectExpr("*", "row_number() OVER (PARTITION BY id ORDER BY qty DESC) AS n").filter("n = 1")
+        return newest.selectExpr("id", "shop", "sum(qty) OVER (PARTITION BY shop ORDER BY id) AS balance")
+
+    def run(files):
+        for file, rows in files.items():
+            (tmp_path / "in" / file).write_text(f"id,shop,qty\n{rows}\n")
+        lake.run(config)
+
+    (tmp_path / "in").mkdir()
+    source = {"directory": tmp_path / "in", "transform": add_balance, "input_types": {"id": "INT", "qty": "INT"}}
+    section = {"key": "id INT", "value": "shop STRING, balance BIGINT", "settings": {"publish.table": True}}
+    config = {"topics": {"t": {**section, "sources": [source]}}}
+    lake.apply(config)
+    run({"1.csv": "1,a,5\n2,a,6", "2.csv": "3,b,1"})
+    with pytest.raises(InvalidRequest, match=r"sum\(\) over a window.*for 1 key. For example: id=4\..*partial_totals"):
+        run({"3.csv": "4,a,1\n5,c,1"})
+    assert read_table(lake.spark, f"{lake.root}/t/published", "id", "balance") == [(1, 5), (2, 11), (3, 1)]
 
 
 def add_up(df):

@@ -10,7 +10,15 @@ from collections.abc import Sequence
 from typing import TYPE_CHECKING
 
 from lakelog.api.binding.context import TopicContext
-from lakelog.checks import adopted_keys, erased_native, redelivery, revivals, source_times, unversioned_deletes
+from lakelog.checks import (
+    adopted_keys,
+    erased_native,
+    guessed_keys,
+    redelivery,
+    revivals,
+    source_times,
+    unversioned_deletes,
+)
 from lakelog.checks.check import AppendCheck, Attempt, Checklist, Input
 from lakelog.checks.dropped_deletes import flag_dropped_deletes
 from lakelog.checks.erased_records import ErasureRule
@@ -184,10 +192,11 @@ def _may_replace_totals(attempt: Attempt) -> bool:
 
 def _flag_partial_totals(attempt: Attempt, request: Request) -> Request:
     assert isinstance(attempt.input.opened, TransformedInput)
-    return flag_partial_totals(attempt.log, attempt.input.opened, request)
+    current = CurrentRows(attempt.stored, attempt.log, attempt.end)
+    return flag_partial_totals(attempt.log, attempt.input.opened, request, current)
 
 
-# Stops if a transform's aggregate of one delivery would replace a key's earlier result.
+# Stops if a transform's aggregate or window over one delivery would miss earlier rows.
 PARTIAL_TOTALS = AppendCheck(name="partial_totals", applies=_may_replace_totals, on_records=_flag_partial_totals)
 
 
@@ -386,6 +395,13 @@ SPLIT_KEYS = AppendCheck(
     applies=_may_split_keys,
     on_batch=lambda attempt, batch: find_split_keys(attempt.log, batch, attempt.end),
 )
+# Stops at a file with several rows for a key that ``init`` has guessed.
+GUESSED_KEYS = AppendCheck(
+    name="guessed_keys",
+    applies=guessed_keys.is_checked,
+    on_batch=guessed_keys.check_batch,
+    natively=guessed_keys.leave_repeats_to_spark,
+)
 
 CHECKS = Checklist(
     (
@@ -407,6 +423,7 @@ CHECKS = Checklist(
         REVIVED_KEYS,
         UNVERSIONED_DELETES,
         SPLIT_KEYS,
+        GUESSED_KEYS,
     )
 )
 # For rows that state what the table is to hold: a dump, an adopted table's own rows, or requeued records. The skipped
