@@ -39,6 +39,7 @@ from lakelog.sources.files.listing import File, ends_line, list_changed
 from lakelog.sources.files.plan import IN_SUBFOLDER, OUTDATED, REVERTED, Load, Plan, is_overdue
 from lakelog.sources.files.planning.loads import plan_loads
 from lakelog.sources.files.settings import DirectorySettings
+from lakelog.sources.files.superseded import is_superseded
 from lakelog.sources.moved import require_unmoved
 from lakelog.sources.protocol import ProgressCallback, build_batch, build_result, ignore_progress
 from lakelog.storage.many_files import FEW_FILES, read_in_few_tasks
@@ -221,6 +222,20 @@ class _Loader:
             self.on_progress(0, self._total)
         past = suspected_dumps.Past(self.listing.entries, plan.loaded, self.listing.contents)
         loads = suspected_dumps.mark_suspects(self.topic, self.source, loads, past)
+        try:
+            is_current = self._load_in_order(loads)
+        except LakelogError as stop:
+            is_current = self._skip_to_newest_dump(loads, stop)
+        if not is_current:
+            return False
+        if any(load.delivery.name in plan.waiting for load in plan.loads):
+            return True
+        # A copy is recorded after its original, so that no restore withdraws the original alone.
+        return (not plan.obsolete or self._record_obsolete(plan.obsolete)) and self._stop_at_stray(plan.stray)
+
+    def _load_in_order(self, loads: Sequence[Load]) -> bool:
+        """Append deliveries up to the first that has to wait, because it may be cut off."""
+        plan = self.listing.plan
         groups = batches.group_loads(self.topic, self.source, loads, self.listing.contents)
         endings = cuts.LineEndings(self.source, self.listing.entries, plan.loaded, self.listing.contents)
         is_checked = is_reported(self.topic.config, CUT_FILE)
@@ -238,10 +253,27 @@ class _Loader:
                 endings.remember(cut.file)
             if not self._load(group):
                 return False
-        if len(loads) < len(plan.loads):
-            return True
-        # A copy is recorded after its original, so that no restore withdraws the original alone.
-        return (not plan.obsolete or self._record_obsolete(plan.obsolete)) and self._stop_at_stray(plan.stray)
+        return True
+
+    def _skip_to_newest_dump(self, loads: Sequence[Load], stop: LakelogError) -> bool:
+        """Load the newest dump if it replaces every row of the one that has stopped. Otherwise raise that ``stop``."""
+        plan = self.listing.plan
+        older = list(itertools.dropwhile(lambda load: load.delivery.name != stop.details.get("file"), loads[:-1]))
+        newest = loads[-1]
+        if not ("accept" in stop.details and self.source.sync and is_superseded(self.topic.log, older, newest)):
+            raise stop
+        try:
+            if not self._load_in_order([newest]):
+                return False
+        except LakelogError as error:
+            if not bad_files.is_input_error(error):
+                raise
+            raise stop from stop.__cause__
+        if newest.delivery.name in (*plan.waiting, *plan.skipped):
+            raise stop
+        for dump in older:
+            self._pass_over(dump, newest)
+        return True
 
     def _bind(self, hazard: Hazard, load: Load) -> Hazard:
         """Return a hazard as that of a delivery, which the user then accepts by its content."""
@@ -250,7 +282,7 @@ class _Loader:
         return located
 
     def _pass_over(self, dump: Load, newer: Load) -> None:
-        """Skip an incomplete dump, because a newer one decides all rows."""
+        """Skip an incomplete or doubtful dump, because a newer one decides all rows."""
         plan = self.listing.plan
         reason = f"{OUTDATED} {newer.delivery.name}"
         plan.skipped[dump.delivery.name] = reason

@@ -1,5 +1,6 @@
 """The rules that tell a cut-off file, a dump without ``sync`` and a stray file from correct input, without Spark."""
 
+import datetime
 import gzip
 import os
 from dataclasses import replace
@@ -20,6 +21,7 @@ from lakelog.sources.files.cuts import LineEndings
 from lakelog.sources.files.deliveries import Delivery
 from lakelog.sources.files.directory import DirectorySource
 from lakelog.sources.files.plan import Load
+from lakelog.sources.files.superseded import is_superseded
 from lakelog.sources.files.suspected_dumps import KeySample, Past, mark_suspects, may_lack_keys
 
 LOADED_AT = 1_766_000_000
@@ -150,6 +152,23 @@ def test_a_dump_is_trusted_only_if_it_follows_an_examined_one(tmp_path, loaded, 
     past = Past(entries, [file for file in files if file.name in entries], Contents())
     marked = mark_suspects(build_topic(), source, loads, past)
     assert [item.delivery.name for item in marked if item.may_be_dump] == expected
+
+
+@pytest.mark.parametrize(
+    ("days", "settings", "expected"),
+    [
+        ([1, 2, 3], {}, True),
+        ([1, 2, 2], {}, False),
+        ([None, 2], {}, False),
+        ([1, None], {}, False),
+        ([1, 2], {"history.time": "true"}, False),
+        ([1, 2], {"soft.delete.column": "gone"}, False),
+        ([1, 2], {"insert.only.columns": "qty"}, False),
+    ],
+)
+def test_only_a_later_day_supersedes_a_dump_and_only_if_nothing_of_it_would_stay(days, settings, expected):
+    *older, newest = (Load(Delivery("dump", []), day=day and datetime.date(2026, 1, day)) for day in days)
+    assert is_superseded(build_topic(**settings), older, newest) is expected
 
 
 def find_stray(source, entries, withdrawn=()):
