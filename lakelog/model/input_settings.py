@@ -142,7 +142,7 @@ LOWERED_ORDER = "lowered_order"
 #: A Delta source removes the winning row of a key and keeps its older rows, so the removed values stay.
 REMOVED_WINNER = "removed_winner"
 #: Rows have left a Delta source that has no ``removed_rows``, and nothing shows whether they were deleted or only
-#: trimmed. Their keys are deleted. This stops under any policy.
+#: trimmed. Their keys are deleted, or with a transform they stay. This stops under any policy.
 REMOVED_KEYS = "removed_keys"
 #: A ``RESTORE`` of a Delta source takes back versions that the topic has loaded, so their rows stay. The message has
 #: the ``revert`` command.

@@ -43,9 +43,14 @@ def wait_for_marker(_: TopicContext, source: Source) -> Iterator[str]:
 
 def forget_guess(context: TopicContext, source: Source) -> Iterator[str]:
     """Describe what a removal of rows does, unless the user chose that."""
-    if not isinstance(source, TableSettings) or source.transform is not None:
+    if not isinstance(source, TableSettings):
         return
-    if source.removed_rows is None or guesses.is_guess(source, context.properties):
+    if source.assumes_events:
+        yield (
+            f"removed_rows of {source}: ignore -> undecided. If the table's history shows an UPDATE or a MERGE, a"
+            " delete stops the load, until you choose delete or ignore."
+        )
+    elif source.removed_rows is None or guesses.is_guess(source, context.properties):
         yield (
             f"removed_rows of {source}: delete -> undecided. A removal of rows deletes their keys only if the table's"
             " history shows an UPDATE or a MERGE. Otherwise the load stops, until you choose delete or ignore."

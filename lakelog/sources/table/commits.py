@@ -94,6 +94,11 @@ class Commit:
         return self.version > 0 and self.kind in (Kind.REMOVAL, Kind.REWRITE, Kind.UNKNOWN)
 
     @property
+    def deletes_rows(self) -> bool:
+        """Whether it is known to have removed rows without replacing them."""
+        return self.kind is Kind.REMOVAL or bool(self.get_metric("numTargetRowsDeleted"))
+
+    @property
     def is_restore(self) -> bool:
         """Whether it is a RESTORE."""
         return is_restore(self.row)

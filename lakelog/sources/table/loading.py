@@ -8,7 +8,7 @@ from typing import TYPE_CHECKING
 
 from lakelog.errors import LakelogError
 from lakelog.model.acceptance import bind_input
-from lakelog.model.hazards import allow_hint, apply_policy
+from lakelog.model.hazards import Hazard, allow_hint, apply_policy
 from lakelog.model.input_settings import REMOVED_KEYS
 from lakelog.model.mapping import RowMapping
 from lakelog.model.results import Appended, Taken, TakenBatch
@@ -145,7 +145,7 @@ class _Loader:
         source = self._source
         plan = records.plan
         token = build_token(source, self._position, self.consumed, plan.versions)
-        hazards = list(plan.hazards)
+        hazards = [*plan.hazards, *self._check_assumed_events(plan.versions[-1])]
         for version in self._incomplete:
             if (self.consumed or 0) < version <= plan.versions[-1]:
                 hazards += explain_restore(self._topic, source, self._restores[version])
@@ -170,6 +170,20 @@ class _Loader:
             return None
         self.consumed = plan.versions[-1]
         return replace(result, warnings={**result.warnings, **notices})
+
+    def _check_assumed_events(self, version: int) -> list[Hazard]:
+        """Return a hazard if a version deletes rows that a transform's source ignores, against the table's signs."""
+        position = self._position
+        if not (
+            self._source.assumes_events and version in position.rewrites and position.commits[version].deletes_rows
+        ):
+            return []
+        if version in position.skipped or position.is_whole_read(version):
+            return []
+        history = VersionFacts(self._topic, self._source, position, version).read_history()
+        if not removals.has_updates(history.values()):
+            return []
+        return [removals.describe_unfollowed_deletes(self._source, version)]
 
     def _may_leave_changes(self, restore: Restore) -> bool:
         facts = VersionFacts(self._topic, self._source, self._position, restore.version)

@@ -179,8 +179,11 @@ def read_later_commits(topic: TopicContext, source: TableSettings, consumed: int
 
 
 def select_pending(source: TableSettings, commits: Collection[Commit]) -> list[int]:
-    """Select the versions that may have records."""
-    return sorted(commit.version for commit in commits if needs_load(source, commit))
+    """Select the versions that may have records, or a hazard."""
+    pending = [
+        commit for commit in commits if needs_load(source, commit) or (source.assumes_events and commit.deletes_rows)
+    ]
+    return sorted(commit.version for commit in pending)
 
 
 def advise_reload() -> str:

@@ -10,6 +10,8 @@ Without ``removed_rows``, a run decides by the table's signs whenever rows leave
 | Both | ``ignore`` | ``ignore`` |
 
 An overwrite is no sign, because a staging table of events is overwritten too. ``adopt`` also asks `old_job`.
+
+A transform may change the key, so its source never deletes by the signs. It stops where they would settle ``delete``.
 """
 
 from __future__ import annotations
@@ -87,6 +89,19 @@ def describe_removed_keys(source: TableSettings, version: int, keys: Affected, *
         fix=f"If the keys should stay, set {locate_source_option('removed_rows', IGNORE)}. If a removed row is a"
         f" delete, {delete}.",
         examples=keys.examples,
+        always_stops=True,
+    )
+
+
+def describe_unfollowed_deletes(source: TableSettings, version: int) -> Hazard:
+    """Return the hazard of a version that deleted rows from a table of current rows, which a transform reads."""
+    return Hazard(
+        f"Version {version} of {source} deleted rows, and the table's history has an UPDATE or a MERGE, so it probably"
+        " holds current rows. With a transform, their keys would stay live.",
+        kind=REMOVED_KEYS,
+        fix=f"If a removed row is a delete, and the function leaves the key unchanged, set"
+        f" {locate_source_option('removed_rows', DELETE)}. If the keys should stay, set"
+        f" {spell_source_option('removed_rows', IGNORE)}.",
         always_stops=True,
     )
 

@@ -92,7 +92,9 @@ class TableSampler(Sampler[TableSettings]):
                 f"With a transform, removing rows from {self.source} deletes no key. If it should, and the function"
                 f" leaves the key unchanged, set {_locate_choice(DELETE)}."
             )
-            return Additions(source={"removed_rows": IGNORE}, notes=[note])
+            # Without a stored value, a run stops once the table shows that it has current rows.
+            stored = {} if chosen.adopted_table is None else {"removed_rows": IGNORE}
+            return Additions(source=stored, notes=[note])
         if given == IGNORE:
             return Additions()
         signs = {removals.REPEATED} if self._repeats(chosen.keys) else set()

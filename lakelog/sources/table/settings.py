@@ -28,6 +28,7 @@ class TableSettings(Source):
         declared: The ledger keys of all the topic's sources, if this one is from lakelog.toml.
         removed_rows: Whether a key is deleted when its last row leaves the table. With None, the table's signs decide;
             see `removals`. With a transform, only a stated value deletes keys.
+        is_assumed: ``removed_rows`` is ``ignore`` only because the source has a transform, and states no value.
         pinned: The last version to read. See `Source.pin`.
     """
 
@@ -52,11 +53,13 @@ class TableSettings(Source):
     transform: Transform | None = None
     pinned: int | None = field(default=None, compare=False, repr=False)
     checkout: str | None = field(default=None, compare=False, repr=False)
+    is_assumed: bool = field(default=False, compare=False, repr=False)
 
     def __post_init__(self) -> None:
         self._reject_with_transform({})
         if self.transform is not None and self.removed_rows is None:
             object.__setattr__(self, "removed_rows", IGNORE)
+            object.__setattr__(self, "is_assumed", True)
 
     @property
     def marks_deletes(self) -> bool:
@@ -67,6 +70,11 @@ class TableSettings(Source):
     def has_events(self) -> bool:
         """Whether the table counts as one of events, as far as the settings tell."""
         return self.removed_rows == IGNORE or (self.removed_rows is None and self.marks_deletes)
+
+    @property
+    def assumes_events(self) -> bool:
+        """Whether the table counts as one of events, although none of the settings says so."""
+        return self.is_assumed and not self.marks_deletes
 
     @property
     def identity(self) -> str:
