@@ -4,8 +4,8 @@ An edit applies from the next load, so earlier rows keep the old result until a 
 before it is used, together with where the source stood. It counts only once the source has moved on, so a mistake that
 never loaded a row leaves no trace.
 
-A backfill or its undo also records the definitions that it has replaced. An outdated checkout could otherwise load new
-input with one of them, such as the mapping from before a hash.
+The record also marks the definitions that a backfill or its undo has replaced, and the one from before a new hash. An
+outdated checkout could otherwise load new input with them, and publish clear values again.
 """
 
 from __future__ import annotations
@@ -33,7 +33,7 @@ if TYPE_CHECKING:
 
 # Stands for the digest of a transform's code and arguments among a source's options.
 CODE = "code"
-# The part of the record that has, by source, the options that a backfill or its undo has replaced.
+# The part of the record that has, by source, the options that load again only after an ``apply``.
 REPLACED = "replaced"
 # Further definitions of a source would not change any verdict. The oldest is always kept.
 MAX_DEFINITIONS = 5
@@ -100,7 +100,7 @@ def extend_record(context: TopicContext, sources: Sequence[Source]) -> dict[str,
     """Return the property to store before these sources load. It is empty, and costs nothing, if none has changed.
 
     Raises:
-        InvalidConfig: A source has a definition that a backfill or its undo has replaced.
+        InvalidConfig: A source has a definition that a backfill, its undo or a new hash has replaced.
     """
     record = LOADED_WITH.read(context.properties, context.name)
     definitions: dict[str, list[_Definition]] = record.get("sources", {})
@@ -126,6 +126,10 @@ def extend_record(context: TopicContext, sources: Sequence[Source]) -> dict[str,
             used = [_Definition(options={}, position="", size=0)]
         del used[1 : -(MAX_DEFINITIONS - 2)]
         definitions[identity] = [*used, _Definition(options=options, position=position, size=size)]
+        if used and _count_hiding(options) > _count_hiding(used[-1]["options"]):
+            earlier = record.setdefault(REPLACED, {}).setdefault(identity, [])
+            if not _is_among(used[-1]["options"], earlier):
+                earlier.append(used[-1]["options"])
     return {LOADED_WITH: json.dumps({**record, "is_complete": is_complete, "sources": definitions})}
 
 
@@ -158,6 +162,11 @@ def allow_replaced(context: TopicContext, sources: Sequence[Source]) -> dict[str
     return {} if replaced == record.get(REPLACED, {}) else {LOADED_WITH: json.dumps({**record, REPLACED: replaced})}
 
 
+def _count_hiding(options: Mapping[str, Any]) -> int:
+    """Count the columns that ``select`` hashes or encrypts."""
+    return sum(bool(HIDING_FUNCTION.search(item)) for item in options.get("select", ()))
+
+
 def _list_options(record: Mapping[str, Any], identity: str) -> list[dict[str, Any]]:
     return [definition["options"] for definition in record.get("sources", {}).get(identity, ())] or [{}]
 
@@ -168,10 +177,10 @@ def _is_among(options: Mapping[str, Any], others: Iterable[Mapping[str, Any]]) -
 
 def _build_replaced_error(topic: str, differences: Sequence[LoadChange]) -> InvalidConfig:
     return InvalidConfig(
-        f"{topic} would load with a mapping or a transform that a backfill or its undo has replaced:"
+        f"{topic} would load with a mapping or a transform that a backfill, its undo or a hash has replaced:"
         f" {'; '.join(item.describe() for item in differences)}.",
         effect=NOTHING_WRITTEN,
-        fix="Deploy the section that the topic was built with. To load new input this way regardless, run"
+        fix="Deploy the section that the topic has now. To load new input this way regardless, run"
         f" {command_hint('lake.apply(config)', 'apply', topic)}.",
         setting=f"topics.{topic}.sources",
     )

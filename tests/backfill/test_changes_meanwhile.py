@@ -49,7 +49,7 @@ def test_a_replaced_mapping_loads_nothing_until_it_is_applied(lake, tmp_path):
     project.deliver("day2.csv", "2,1,b,20")
 
     del project.source["select"]
-    with pytest.raises(InvalidConfig, match=r"a backfill or its undo has replaced.*lake\.apply"):
+    with pytest.raises(InvalidConfig, match=r"has replaced: select of .*lake\.apply"):
         project.run()
     assert project.read("id, length(email)") == [(1, 32)]
 

@@ -2,6 +2,7 @@
 
 import json
 import shutil
+from types import SimpleNamespace
 
 import pytest
 
@@ -136,6 +137,26 @@ def test_a_table_of_the_development_lake_is_no_source_for_another(read, monkeypa
     monkeypatch.setenv("LAKE", "main.shop")
     text = f'root = "{own_root}"\n[topics.orders]\n[topics.totals]\nsources = [{{table = "{table}"}}]\n'
     assert ("totals" in read(text, root=root).foreign) is is_foreign
+
+
+@pytest.mark.parametrize(("newer", "stops"), [("sha2(email, 256)", True), ("lower(email)", False)])
+def test_an_outdated_checkout_does_not_take_back_a_hash(monkeypatch, newer, stops):
+    def declare(**options):
+        return [parse_source({"directory": "/in", **options}, "source", "/")]
+
+    loads = []
+    monkeypatch.setattr(loaded_with, "_measure_log", lambda topic: len(loads))
+    monkeypatch.setattr(loaded_with, "_read_position", lambda topic, *identities: "".join(loads))
+    topic = SimpleNamespace(name="people", properties=loaded_with.start_record(declare()))
+    for sources in (declare(), declare(select=f"id, {newer} AS email")):
+        topic.properties |= loaded_with.extend_record(topic, sources)
+        loads.append("file")
+
+    if stops:
+        with pytest.raises(InvalidConfig, match=r"has replaced: select of /in was .*sha2.*, and is not set"):
+            loaded_with.extend_record(topic, declare())
+        topic.properties |= loaded_with.allow_replaced(topic, declare())
+    assert loaded_with.extend_record(topic, declare())
 
 
 def test_salt_is_not_recorded():
