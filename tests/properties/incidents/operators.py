@@ -12,12 +12,13 @@ from lakelog import Lake, LakelogWarning
 from lakelog.errors import InvalidRequest
 from lakelog.model.hints import spell_cli
 from lakelog.model.targets import TABLE_SETTINGS
-from tests.printed import split_command
+from tests.printed import run_printed, split_command
 from tests.properties.incidents import options
 from tests.properties.incidents.model import find_last_values, find_winners
 from tests.properties.incidents.options import Layout
 from tests.properties.incidents.sources import DUMPS, ORDERED, UNORDERED
 from tests.quality import folders
+from tests.recovery.revert.lakes import revert_accepting
 from tests.sources.databases.replicas import LOGIN
 
 DELETES = "op = 'D'"
@@ -167,7 +168,10 @@ class Terminal:
         return self.topic.status().pause is not None
 
     def revert(self, name):
-        return self.follow(f"lakelog revert {self.name} {name}")
+        command = f"lakelog revert {self.name} {name}"
+        if options.INSERT_ONLY in self.options and self.follow(f"{command} --dry-run")["derived"]:
+            run_printed(self.cli, self.cli(["--yes", *split_command(command)]).err, "--accept")
+        return self.follow(command)
 
     def restore(self, to, *, dry_run=False):
         return self.follow(spell_cli("restore", self.name, to=to, dry_run=dry_run or None))
@@ -244,6 +248,8 @@ class Notebook:
         return self.topic.status().pause is not None
 
     def revert(self, name):
+        if options.INSERT_ONLY in self.options and self.topic.revert(name, dry_run=True).derived:
+            return revert_accepting(self.topic, name, publish=True).to_dict()
         return self.topic.revert(name, publish=True).to_dict()
 
     def restore(self, to, *, dry_run=False):

@@ -30,6 +30,7 @@ def test_trimming_keeps_the_keys_of_an_undeclared_source_and_a_restore_names_its
     with pytest.raises(InvalidRequest, match="was restored to version") as stopped:
         bronze.run()
     assert bronze.read_published() == {1: 10, 2: -1, 3: -1}, "version 4 was taken back before it was read"
+    assert stopped.value.details["examples"] == ["id=2", "id=3"]
     bronze.follow(stopped.value.problem)
     assert not list_warnings(bronze.run())
     assert bronze.read_published() == {1: 10, 2: 20}
