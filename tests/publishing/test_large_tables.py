@@ -44,11 +44,12 @@ def small_files(monkeypatch):
     set_table_size(monkeypatch, "large")
     monkeypatch.setattr(layout, "ROW_GROUP_ROWS", 20)
     monkeypatch.setattr(layout, "FILE_ROWS_FACTOR", 0)
+    monkeypatch.setattr(layout, "DELETION_VECTOR_FACTOR", 1)
 
 
 @pytest.mark.long
 def test_a_publish_keeps_key_order_and_reads_only_the_files_with_its_keys(lake, small_files):
-    customers = create_customers(lake)
+    customers = create_customers(lake, publish_deletion_vectors=False)
     put(customers, **{f"k{key * 37 % 100}": "old" for key in range(100)})
     path = customers.publish().table
     assert len(list_key_ranges(path)) == 5 and is_in_key_order(path)

@@ -316,8 +316,8 @@ def test_concurrent_runs_append_each_file_once(lake: Lake, inbox: Path, monkeypa
         write(inbox, f"{name}.ndjson", name)
     looked, raced = loading.find_new_files, []
 
-    def slowly(*args: object) -> loading.Listing:
-        listing = looked(*args)  # type: ignore[arg-type]
+    def slowly(*args: object, **options: object) -> loading.Listing:
+        listing = looked(*args, **options)  # type: ignore[arg-type]
         if not raced:
             raced.append(True)
             (inbox / "c.ndjson").rename(inbox / "c.tmp")
