@@ -188,6 +188,7 @@ def test_postgresql_privileges_suffice_and_a_slot_survives_a_backup(follow, cli)
         assert read_rows("sales_later") == [(7, 7)]
 
         server.execute(f"{slot} DROP TABLE sales.later")
+        run(cli, "topic configure sales_later --set replica.of=")
         with Path("lakelog.toml").open("a") as config:
             config.write('slot = "lakelog"\n')
         run(cli, "run --all")

@@ -21,18 +21,19 @@ if TYPE_CHECKING:
     import pyarrow
 
 PASSED_COLUMNS = ("topic", "partition", "block", "line", "kafka_ms", "headers", "key", "value")
-# A message's origin, without the server; whether it has other tables too; and why it is unreadable. A row with
-# ``types`` is no message, but describes its origin.
+# A message's origin, without the server; whether it has other tables too; whether its stream has only tombstones for
+# deletes; and why it is unreadable. A row with ``types`` is no message, but describes its origin.
 ROUTE_COLUMNS = {
     "origin": "string",
     "shared": "boolean",
     "truncates": "boolean",
+    "omits_deletes": "boolean",
     "problem": "string",
     "types": "string",
 }
 # The origin of a tombstone that does not directly follow its delete event.
 NAMELESS = ""
-Route = tuple[str | None, bool, bool, str | None, str | None]
+Route = tuple[str | None, bool, bool, bool | None, str | None, str | None]
 
 
 class TableRouter(TypeCollector):
@@ -51,7 +52,7 @@ class TableRouter(TypeCollector):
             if problem is not None:
                 raise InvalidMessage(problem)
             for event in self._reader.read(key, value):
-                if event.operation == SKIPPED or (event.operation == TOMBSTONE and event.key is None):
+                if event.operation == SKIPPED or (event.operation == TOMBSTONE and event.table and event.key is None):
                     continue
                 if event.table is None and event.operation != TOMBSTONE:
                     event.table = self._name_by_topic(topic)
@@ -63,8 +64,9 @@ class TableRouter(TypeCollector):
                     with contextlib.suppress(InvalidMessage, AttributeError, KeyError, TypeError, ValueError):
                         self._add_event(event)
         except (InvalidMessage, RecursionError) as error:
-            return [(None, False, False, str(error).encode(errors="backslashreplace").decode(), None)]
-        return [(origin, len(truncated) > 1, truncates, None, None) for origin, truncates in truncated.items()]
+            return [(None, False, False, None, str(error).encode(errors="backslashreplace").decode(), None)]
+        omits = self._reader.format.omits_deletes
+        return [(origin, len(truncated) > 1, truncates, omits, None, None) for origin, truncates in truncated.items()]
 
     def _name_by_topic(self, topic: str) -> TableName:
         """Name the table of a flattened message by its Kafka topic, which Debezium calls PREFIX.SCHEMA.TABLE."""
@@ -82,7 +84,7 @@ class TableRouter(TypeCollector):
                 "schemaless": found.schemaless,
                 "too_precise": sorted(found.too_precise),
             }
-            routes.append((self._origins[table], False, False, None, json.dumps(types)))
+            routes.append((self._origins[table], False, False, None, None, json.dumps(types)))
         return routes
 
 

@@ -10,8 +10,9 @@ from lakelog.ingest.messages import routing
 from lakelog.ingest.messages.kafka import KafkaRecords
 from lakelog.ingest.messages.options import DecodeOptions
 from lakelog.ingest.messages.spark_decoder import ship_decoder
-from lakelog.model.records import HEADERS, Types, build_schema
+from lakelog.model.records import HEADERS, build_schema
 from lakelog.model.spark_functions import F
+from lakelog.model.topic_log import TopicLog
 from lakelog.storage import frames, tables
 from lakelog.storage.workarounds.arrow_schemas import to_arrow_schema
 from lakelog.storage.workarounds.frame_transfer import move_frame
@@ -28,7 +29,8 @@ class Chunk:
 
     Attributes:
         groups: For each Kafka partition or file (``topic``, ``partition``) and ``origin``: the number of ``messages``,
-            their ``first`` and ``last`` offset, the ``last_ms``, and whether any ``truncates`` or is ``shared``.
+            their ``first`` and ``last`` offset, the ``last_ms``, and whether any ``truncates``, ``omits_deletes`` or is
+            ``shared``.
         unreadable: The same for the messages without a table, with the ``problem`` of the first.
         types: Each ``origin`` that is not ``known``, with the ``types`` that one task has seen.
     """
@@ -56,6 +58,7 @@ class Chunk:
                 *("count(*) AS messages", "min(line) AS first", "max(line) AS last", "max(shared) AS shared"),
                 *(
                     "max(truncates) AS truncates",
+                    "max(omits_deletes) AS omits_deletes",
                     "min_by(problem, line) AS problem",
                     "max_by(kafka_ms, line) AS last_ms",
                 ),
@@ -66,9 +69,10 @@ class Chunk:
         self.groups: list[Row] = [row for row in found if row["types"] is None and row["origin"] is not None]
         self.unreadable: list[Row] = [row for row in found if row["problem"] is not None]
 
-    def require_decodable(self, origin: str, types: Types) -> None:
-        """Raise `InvalidConfig` if a table's topic may have the encoded form of values that the chunk has decoded."""
-        self._messages.require_decodable({group["topic"] for group in self.groups if group["origin"] == origin}, types)
+    def require_decodable(self, origin: str, topic: TopicLog) -> None:
+        """Stop if a table's topic may have the encoded form of values that the chunk has decoded."""
+        names = {group["topic"] for group in self.groups if group["origin"] == origin}
+        replace(self._messages, topic=topic).require_decodable(names, topic.types)
 
     def select(self, spark: SparkSession, condition: Column, count: int, settings: dict[str, str]) -> KafkaRecords:
         """Return about ``count`` messages that meet a condition, to be decoded with these further options."""

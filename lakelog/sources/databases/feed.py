@@ -14,8 +14,14 @@ if TYPE_CHECKING:
     from lakelog.errors import LakelogError
     from lakelog.log.ledger import SourceToken
     from lakelog.sources.databases.chunks import Chunk
+    from lakelog.sources.databases.index import StreamIndex
 
-# What a topic still has to load, in the feed's own terms.
+STRAY_TOMBSTONES = "Skipped tombstones that do not name their table. The deletes have their own events."
+
+
+def omits_deletes(index: StreamIndex, origin: str) -> bool:
+    """Return whether a table has only tombstones for its deletes, so that one without a table may be its own."""
+    return bool(index["table"].get(origin, {}).get("omits_deletes"))
 
 
 @dataclass(frozen=True)
@@ -27,6 +33,7 @@ class Share:
         token: Its ledger entries, which are valid in ``epoch``.
         names: Its files or offset ranges, and ``size_bytes`` the size of the files.
         is_all: The topic needs nothing else that has been scanned.
+        has_strays: It may have tombstones that do not name their table, which the append has to judge.
     """
 
     condition: Column
@@ -35,10 +42,14 @@ class Share:
     names: Sequence[str]
     size_bytes: int
     is_all: bool
+    has_strays: bool = False
 
 
 class Feed[Demand](ABC):
-    """Reads a stream in chunks. Each chunk serves every topic that needs it, and extends the index."""
+    """Reads a stream in chunks. Each chunk serves every topic that needs it, and extends the index.
+
+    A ``Demand`` is what a topic still has to load, in the feed's own terms.
+    """
 
     # The unit of `Taken.files`.
     UNIT: ClassVar[str]
@@ -46,6 +57,13 @@ class Feed[Demand](ABC):
     @abstractmethod
     def find_demand(self, topic: TopicContext, source: str, origin: str) -> Demand | None:
         """Find the scanned messages of an origin that a topic's ledger lacks under the name ``source``, if any."""
+
+    @abstractmethod
+    def check_losses(self, topic: TopicContext, source: str, origin: str) -> dict[str, int]:
+        """Stop if the stream has lost changes of an origin that its topic lacks, and otherwise return the notices.
+
+        The index remembers such a loss until the topic has passed this check.
+        """
 
     @abstractmethod
     def count(self, demand: Demand) -> int:

@@ -3,19 +3,26 @@
 from __future__ import annotations
 
 import itertools
-from collections.abc import Callable, Collection, Sequence
+from collections.abc import Callable, Collection, Mapping, Sequence
 from dataclasses import dataclass, replace
 from typing import TYPE_CHECKING
 from urllib.parse import unquote
 
 from lakelog.errors import LakelogError, Refused
 from lakelog.ingest.inputs.opening import FileOptions, open_files
+from lakelog.ingest.messages.events import TableName
 from lakelog.ingest.messages.kafka import KafkaRecords
 from lakelog.ingest.messages.routing import NAMELESS
+from lakelog.ingest.messages.tables import parse_origin
+from lakelog.log import ledger
 from lakelog.log.ledger import InputPart, LedgerEntry, SourceToken
+from lakelog.model.acceptance import Binding
+from lakelog.model.hazards import Hazard, apply_policy
+from lakelog.model.input_settings import REMOVED_FILES
 from lakelog.model.spark_functions import F
+from lakelog.model.text import format_count
 from lakelog.sources.databases.chunks import Chunk
-from lakelog.sources.databases.feed import Feed, Share
+from lakelog.sources.databases.feed import STRAY_TOMBSTONES, Feed, Share, omits_deletes
 from lakelog.sources.databases.index import StreamIndex
 from lakelog.sources.databases.readers import Lakes
 from lakelog.sources.files import bad_files, directory, loading
@@ -29,11 +36,6 @@ if TYPE_CHECKING:
 
     from lakelog.api.binding.context import TopicContext
 
-NAMELESS_TOMBSTONES = (
-    "Tombstones that do not name their table were skipped. That is harmless if their delete events were loaded. If the"
-    " messages are flattened, use delete.tombstone.handling.mode=rewrite."
-)
-
 
 @dataclass(frozen=True)
 class FileDemand:
@@ -46,22 +48,46 @@ class FileDemand:
 
 
 class FileFeed(Feed[FileDemand]):
-    """The index has the ``size``, ``modified`` time and ``tables`` of each file that is still in the directory."""
+    """The index has the ``size``, ``modified`` time and ``tables`` of each file that is still in the directory.
+
+    Under ``removed``, it has the files of each origin that have left since its topic was last checked.
+    """
 
     UNIT = "file"
 
-    def __init__(self, source: DirectorySource, index: StreamIndex, lakes: Lakes, warn: Callable[[str], None]) -> None:
+    def __init__(
+        self,
+        source: DirectorySource,
+        index: StreamIndex,
+        lakes: Lakes,
+        warn: Callable[[str], None],
+        includes: Callable[[TableName], bool],
+    ) -> None:
+        self._index = index
         self._source = source
         self._scanned = index["file"]
         self._lakes = lakes
         self._warn = warn
         files = {file.name: file for file in source.list_finished()}
         self._files = source.select_complete([files[name] for name in directory.sort_names(files, source)])
-        # The tables of each file that has left the directory since the last run.
-        self._removed = {name: self._scanned.pop(name)["tables"] for name in self._scanned.keys() - files.keys()}
+        self._removed = index["removed"]
+        self._note_removals(files, includes)
         # The digest of each file in the current chunk, and the URI of each that has messages.
         self._digests: dict[File, str] = {}
         self._uris: dict[str, str] = {}
+
+    def _note_removals(self, files: Mapping[str, File], includes: Callable[[TableName], bool]) -> None:
+        """Move the files that have left the directory to ``removed``, and forget those that are back or renamed."""
+        unscanned = {(file.size, file.modified) for name, file in files.items() if name not in self._scanned}
+        for name in sorted(self._scanned.keys() - files.keys()):
+            entry = self._scanned.pop(name)
+            if (entry["size"], entry["modified"]) in unscanned:
+                continue
+            for origin in entry["tables"]:
+                if (table := parse_origin(origin)[0]) and includes(table):
+                    self._removed.setdefault(origin, []).append(name)
+        for names in self._removed.values():
+            names[:] = [name for name in names if name not in files]
 
     def _is_scanned(self, file: File) -> bool:
         entry = self._scanned.get(file.name)
@@ -77,14 +103,28 @@ class FileFeed(Feed[FileDemand]):
         own = replace(self._source, name=source)
         files = [file for file in self._files if origin in self._scanned.get(file.name, {}).get("tables", ())]
         listing = loading.find_new_files(topic, own, files)
-        lost = [name for name, origins in self._removed.items() if origin in origins and name not in listing.entries]
-        if lost:
-            self._warn(
-                f"{topic.name} had not loaded {', '.join(sorted(lost))}, which {self._source} no longer has. To load"
-                " those changes, put that back."
-            )
         new = set(listing.new)
         return FileDemand(own.identity, origin, listing.epoch, [file for file in files if file in new]) if new else None
+
+    def check_losses(self, topic: TopicContext, source: str, origin: str) -> dict[str, int]:
+        """Stop if files that have the origin were removed before the topic loaded them."""
+        own = replace(self._source, name=source)
+        lost = set(self._removed.get(origin, ()))
+        if lost:
+            lost -= {entry.name for entry in ledger.read_entries(topic.log, own.identity).values()}
+        notices = {}
+        if lost:
+            hazard = Hazard(
+                f"{self._source} no longer has {format_count(len(lost), 'file')} that the topic had not loaded, so"
+                " those changes are missing.",
+                kind=REMOVED_FILES,
+                fix="Put such files back, or take a new snapshot of the table.",
+                examples=sorted(lost),
+                binding=Binding("\n".join([own.identity, *sorted(lost)])),
+            )
+            notices = apply_policy(topic.log, {hazard: 0})
+        self._removed.pop(origin, None)
+        return notices
 
     def count(self, demand: FileDemand) -> int:
         """Count the files."""
@@ -124,11 +164,14 @@ class FileFeed(Feed[FileDemand]):
         """Record the tables of each file. A file that has changed keeps its earlier ones, whose topics must notice."""
         origins = {file.name: set(self._scanned.get(file.name, {}).get("tables", ())) for file in self._digests}
         names = {uri: name for name, uri in self._uris.items()}
+        omitting = [origin for origin in self._index["table"] if omits_deletes(self._index, origin)]
         for group in chunk.groups:
-            if group["origin"] == NAMELESS:
-                self._warn(NAMELESS_TOMBSTONES)
-            else:
+            if group["origin"] != NAMELESS:
                 origins[names[group["topic"]]].add(group["origin"])
+            elif omitting:
+                origins[names[group["topic"]]].update(omitting)
+            else:
+                self._warn(STRAY_TOMBSTONES)
         for file in self._digests:
             self._scanned[file.name] = {
                 "size": file.size,
@@ -153,13 +196,16 @@ class FileFeed(Feed[FileDemand]):
     def _build_share(self, demand: FileDemand, files: Sequence[File]) -> Share:
         entries = [LedgerEntry(file.name, file.size, self._digests[file], file.modified) for file in files]
         uris = [self._uris[file.name] for file in files if file.name in self._uris]
+        has_strays = omits_deletes(self._index, demand.origin)
+        origins = [demand.origin, NAMELESS] if has_strays else [demand.origin]
         return Share(
-            (F.col("origin") == demand.origin) & F.col("topic").isin(uris),
+            F.col("origin").isin(origins) & F.col("topic").isin(uris),
             replace(SourceToken.of(demand.source, entries), parts=tuple(InputPart(file.path) for file in files)),
             demand.epoch,
             [file.name for file in files],
             sum(file.size for file in files),
             len(files) == len(demand.files),
+            has_strays,
         )
 
     def locate(self, group: Row) -> str:

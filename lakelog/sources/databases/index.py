@@ -1,7 +1,8 @@
 """The index of a stream of many tables: the table ``_lakelog/streams`` (``lakelog_streams`` in a catalog).
 
-It records which parts of the stream have been scanned, which tables they have, and the types of those tables. It only
-saves reads: what a topic has loaded is in that topic's ledger. A row that is lost or outdated causes another scan.
+It records which parts of the stream have been scanned, which tables they have, and the types of those tables. What a
+topic has loaded is in that topic's ledger, so a row that is lost or outdated only causes another scan. The index also
+remembers the input that the stream has lost, until each topic has been checked for it.
 """
 
 from __future__ import annotations
@@ -20,7 +21,7 @@ COLUMNS = "stream STRING, kind STRING, name STRING, content STRING"
 
 
 class StreamIndex:
-    """One stream's rows. Each has a kind (``table``, ``file`` or ``kafka``), a name, and a JSON object."""
+    """One stream's rows. Each has a kind, such as ``table``, ``file`` or ``kafka``, a name, and JSON."""
 
     def __init__(self, lake: LakeContext, stream: str) -> None:
         self._table = TableRef.of(lake.root, "_lakelog", "streams")

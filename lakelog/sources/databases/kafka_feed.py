@@ -22,16 +22,19 @@ from lakelog.log import ledger
 from lakelog.log.ledger import LedgerEntry, SourceToken
 from lakelog.log.source_positions import ChangeStreamOffsets
 from lakelog.metadata.tail import read_log_end
-from lakelog.model.acceptance import find_accepted_offsets
+from lakelog.model.acceptance import Binding, find_accepted_offsets
+from lakelog.model.hazards import Hazard, apply_policy, is_reported
 from lakelog.model.hints import compare_hint
+from lakelog.model.input_settings import MISSING_KEYS
 from lakelog.model.spark_functions import F
+from lakelog.model.text import format_count
 from lakelog.sources.databases.chunks import Chunk
-from lakelog.sources.databases.feed import Feed, Share
-from lakelog.sources.databases.file_feed import NAMELESS_TOMBSTONES
+from lakelog.sources.databases.feed import STRAY_TOMBSTONES, Feed, Share, omits_deletes
 from lakelog.sources.databases.index import StreamIndex
 from lakelog.sources.databases.readers import Lakes
 from lakelog.sources.kafka import compaction as kafka_compaction
 from lakelog.sources.kafka import reader as kafka_reader
+from lakelog.sources.kafka.resync import find_missing_keys
 from lakelog.sources.kafka.source import KafkaSource
 
 if TYPE_CHECKING:
@@ -63,7 +66,10 @@ class KafkaDemand:
 
 
 class KafkaFeed(Feed[KafkaDemand]):
-    """The index has, by Kafka topic and partition, the scanned ``end``, the ``last`` message and the ``tables``."""
+    """The index has, by Kafka topic and partition, the scanned ``end``, the ``last`` message and the ``tables``.
+
+    Under ``compacted``, it has for each origin the Kafka topics that may have lost its deletes, and the offsets then.
+    """
 
     UNIT = "range"
 
@@ -71,7 +77,10 @@ class KafkaFeed(Feed[KafkaDemand]):
         self, source: KafkaSource, index: StreamIndex, lakes: Lakes, warn: Callable[[str], None], *, accepts_loss: bool
     ) -> None:
         self._source = source
+        self._stream_index = index
         self._index = index["kafka"]
+        self._compacted = index["compacted"]
+        self._lakes = lakes
         self._warn = warn
         self._accepts_loss = accepts_loss
         self._spark = lakes.start_spark().spark
@@ -88,7 +97,7 @@ class KafkaFeed(Feed[KafkaDemand]):
         self._ends = {(topic, index): end for topic, offsets in ends.items() for index, end in offsets.items()}
         self._add_partitions(ends)
         self._require_same_topics()
-        self._report_lost_tombstones()
+        self._note_lost_tombstones()
         # The ranges of the current chunk, and the log start of the partitions that have lost wanted messages.
         self._spans: Spans = {}
         self._floors: dict[Partition, int] = {}
@@ -128,28 +137,57 @@ class KafkaFeed(Feed[KafkaDemand]):
                     name="SOURCE_REPLACED",
                 )
 
-    def _report_lost_tombstones(self) -> None:
-        """Stop if compaction may have removed deletes that were not scanned. Only the database can tell which."""
+    def _note_lost_tombstones(self) -> None:
+        """Record the tables of which compaction may have removed deletes that were not scanned."""
         scanned = {partition: state for partition in self._ends if (state := self._get(partition))["last"]}
         spans = {partition: (state["end"], self._ends[partition]) for partition, state in scanned.items()}
         unread = {partition: (first, end) for partition, (first, end) in spans.items() if first < end}
         since = {partition: state["last"][1] for partition, state in scanned.items()}
         risky = kafka_compaction.find_risky_topics(self._spark, self._connection, unread, since)
-        if not risky:
-            return
-        loss = (
-            f"{self._source}: Kafka may have removed deletes from {', '.join(risky)} before they were loaded"
-            " (delete.retention.ms)."
-        )
-        remedy = f"delete such rows with {compare_hint(None, 'repair')}, and run more often."
-        # Without the broker's settings, the topic may not be compacted, and the gaps may be transaction markers.
-        if not self._accepts_loss and any(item is not kafka_compaction.UNKNOWN_CLEANUP for item in risky.values()):
-            raise Refused(
-                loss,
-                fix=f"To continue, set fail_on_data_loss = false on the database. Then {remedy}",
-                name="SOURCE_TRUNCATED",
+        if risky and self._accepts_loss:
+            self._warn(
+                f"{self._source}: Kafka may have removed deletes from {', '.join(risky)} before they were loaded"
+                f" (delete.retention.ms). Delete such rows with {compare_hint(None, 'repair')}, and run more often."
             )
-        self._warn(f"{loss} Now {remedy}")
+            return
+        for name in risky:
+            ends = {index: state["end"] for index, state in self._index[name].items()}
+            for origin in self._list_origins(name):
+                self._compacted.setdefault(origin, {})[name] = ends
+
+    def check_losses(self, topic: TopicContext, source: str, origin: str) -> dict[str, int]:
+        """Stop if the topic has live keys that a Kafka topic lacks, after that may have lost deletes.
+
+        Cost: nothing as a rule. After such a gap, the Kafka topic is read whole, once for each of its tables.
+        """
+        hazards: dict[Hazard, int] = {}
+        is_checked = not self._accepts_loss and is_reported(topic.config, MISSING_KEYS)
+        for name, ends in self._compacted.get(origin, {}).items():
+            if not is_checked or name not in {known for known, _ in self._ends}:
+                continue
+            decoding = self._decoding
+            if len(self._list_origins(name)) > 1:
+                decoding = replace(decoding, settings={**decoding.settings, "table": str(parse_origin(origin)[0])})
+            on_spark = self._lakes.start_spark().open_registered(topic.name)
+            missing = find_missing_keys(on_spark, self._source, replace(self._connection, topic=name), decoding)
+            if missing.count:
+                hazard = Hazard(
+                    f"The Kafka topic {name} no longer has {format_count(missing.count, 'key')} that the topic has."
+                    " Kafka may have removed deletes before they were loaded (delete.retention.ms). Retention can be"
+                    " the cause too.",
+                    kind=MISSING_KEYS,
+                    fix=f"After this load, delete such rows with {compare_hint(topic.name, 'repair')}, and run more"
+                    " often.",
+                    examples=missing.examples,
+                    binding=Binding(f"{source} {name} {sorted(ends.items())}"),
+                )
+                hazards[hazard] = missing.count
+        notices = apply_policy(topic.log, hazards)
+        self._compacted.pop(origin, None)
+        return notices
+
+    def _list_origins(self, topic: str) -> set[str]:
+        return {origin for state in self._index[topic].values() for origin in state["tables"]}
 
     @property
     def has_unscanned(self) -> bool:
@@ -256,21 +294,28 @@ class KafkaFeed(Feed[KafkaDemand]):
             if group["last"] < state["end"]:
                 continue
             state["last"] = max(state["last"] or [-1], [group["last"], group["last_ms"]])
-            if (origin := group["origin"] or self._find_named_origin(group["topic"])) is None:
-                self._warn(NAMELESS_TOMBSTONES)
-                continue
-            state["tables"].setdefault(origin, [])
-            first, end = found.get((partition, origin), (group["first"], group["last"] + 1))
-            found[partition, origin] = max(min(first, group["first"]), state["end"]), max(end, group["last"] + 1)
+            origins = [group["origin"]] if group["origin"] else self._list_tombstone_owners(group["topic"])
+            if not origins:
+                self._warn(STRAY_TOMBSTONES)
+            for origin in origins:
+                state["tables"].setdefault(origin, [])
+                first, end = found.get((partition, origin), (group["first"], group["last"] + 1))
+                found[partition, origin] = max(min(first, group["first"]), state["end"]), max(end, group["last"] + 1)
         for (partition, origin), span in found.items():
             _add_range(self._get(partition)["tables"][origin], span)
         for partition, (first, end) in self._spans.items():
             if first <= self._get(partition)["end"] < end:
                 self._get(partition)["end"] = end
 
+    def _list_tombstone_owners(self, topic: str) -> list[str]:
+        """List the tables that a Kafka topic's tombstones without a table belong to, or may be the only deletes of."""
+        if named := self._find_named_origin(topic):
+            return [named]
+        return [origin for origin in self._list_origins(topic) if omits_deletes(self._stream_index, origin)]
+
     def _find_named_origin(self, topic: str) -> str | None:
         """Return the table after which a Kafka topic is named. Tombstones without a table belong to it."""
-        origins = {origin for state in self._index[topic].values() for origin in state["tables"]}
+        origins = self._list_origins(topic)
         tables = [parse_origin(origin)[0] for origin in origins]
         is_named = len(tables) == 1 and tables[0] is not None and f".{topic}".endswith(f".{tables[0].name}")
         return origins.pop() if is_named else None
@@ -284,13 +329,13 @@ class KafkaFeed(Feed[KafkaDemand]):
         }
         if not spans:
             return None
+        owned = {topic for topic, _ in spans if demand.origin in self._list_tombstone_owners(topic)}
+        has_strays = any(self._find_named_origin(topic) is None for topic in owned)
         conditions = [
             (F.col("topic") == topic)
             & (F.col("partition") == index)
             & F.col("line").between(first, end - 1)
-            & F.col("origin").isin(
-                demand.origin, *([NAMELESS] if self._find_named_origin(topic) == demand.origin else [])
-            )
+            & F.col("origin").isin(demand.origin, *([NAMELESS] if topic in owned else []))
             for (topic, index), (first, end) in spans.items()
         ]
         names = [f"{topic}-{index} [{first}, {end})" for (topic, index), (first, end) in spans.items()]
@@ -298,7 +343,8 @@ class KafkaFeed(Feed[KafkaDemand]):
         state = ChangeStreamOffsets(ends, label=", ".join(names)).encode()
         # Only one append can follow a given entry.
         token = SourceToken.of(demand.source, [LedgerEntry(_name_entry(demand.number + 1), 0, "", more=state)])
-        return Share(functools.reduce(operator.or_, conditions), token, demand.epoch, names, 0, spans == demand.spans)
+        condition = functools.reduce(operator.or_, conditions)
+        return Share(condition, token, demand.epoch, names, 0, is_all=spans == demand.spans, has_strays=has_strays)
 
     def locate(self, group: Row) -> str:
         """Name the partition and the offset."""

@@ -31,10 +31,14 @@ from lakelog.ingest.columns import fold_name, list_names
 from lakelog.ingest.inputs.inference import combine_settings
 from lakelog.ingest.inputs.tabular import flatten_type
 from lakelog.ingest.messages.events import TableName
+from lakelog.latest.fresh import read_topic_state
 from lakelog.model import history_settings, topic_defaults
+from lakelog.model.acceptance import Binding
 from lakelog.model.config import HISTORY_TABLE, did_you_mean, parse
 from lakelog.model.declarations import TopicDeclaration
+from lakelog.model.hazards import Hazard, apply_policy
 from lakelog.model.hints import configure_hint
+from lakelog.model.input_settings import DROPPED_TABLE
 from lakelog.model.mapping import DMS, RowMapping
 from lakelog.model.names import check_topic_name, quote_identifier, quote_literal
 from lakelog.model.records import format_ddl
@@ -90,6 +94,11 @@ def read_owners(lake: LakeContext, open_topic: Callable[[str], TopicContext] | N
         with contextlib.suppress(LakelogError):
             owners[name] = (open_topic or lake.open_registered)(name).config.text(REPLICA_OF)
     return owners
+
+
+def _advise_on_leftover(topic: str) -> str:
+    keep = configure_hint(topic, REPLICA_OF, "")
+    return f"Check the user's grants. If the table was dropped, delete the topic, or keep it with {keep}."
 
 
 class DatabasePlan:
@@ -173,7 +182,39 @@ class DatabasePlan:
         sources = {name: self._reader.open_source(table, name) for table, name in self.topics.items()}
         errors: dict[str, LakelogError | None] = {} if only is None else dict(self._unreadable)
         errors |= {name: self._find_key_change(table, name) for table, name in self.topics.items()}
+        errors |= {name: self._check_dropped_table(name) for name in self._list_leftovers(only)}
         return sources | {name: FailedSource(error, self.database.name) for name, error in errors.items() if error}
+
+    def _list_leftovers(self, only: Collection[str] | None) -> list[str]:
+        """List the topics whose tables are gone. A stream does not tell."""
+        if self.database.stream is not None:
+            return []
+        labels = set(map(self.database.label, self._reader.list_tables()))
+        return [name for name in self._list_own_topics(only) if self._owners[name] not in labels]
+
+    def _describe_leftover(self, name: str) -> str:
+        return (
+            f"The table {self._owners[name].partition('/')[2]} no longer exists, or the user may no longer read it, so"
+            f" the topic {name} keeps its last rows."
+        )
+
+    def _check_dropped_table(self, name: str) -> LakelogError | None:
+        """Return the stop of a topic that still has the rows of a table that is gone."""
+        try:
+            log = self._lakes.cheapest.open_registered(name).log
+            state = read_topic_state(log)
+            totals = state.progress.totals()
+            if state.tail_starts or totals["inserted"] > totals["deleted"]:
+                hazard = Hazard(
+                    self._describe_leftover(name),
+                    kind=DROPPED_TABLE,
+                    fix=_advise_on_leftover(name),
+                    binding=Binding(f"{self._owners[name]} {sorted(state.end.ends().items())}"),
+                )
+                apply_policy(log, {hazard: 0})
+        except LakelogError as error:
+            return error
+        return None
 
     def _find_key_change(self, table: TableName, name: str) -> InvalidConfig | None:
         """Return the error for ``key_columns`` that differ from the key of an existing topic."""
@@ -402,18 +443,12 @@ class DatabasePlan:
         """Warn of topics whose tables are gone, and of names that match no table."""
         tables = self._reader.list_tables()
         warnings = self._reader.warnings
-        labels = set(map(self.database.label, tables))
         if not tables:
             warnings["No table was found."] = None
         if self.database.stream is not None:
             return
-        for name in self._list_own_topics(None):
-            if self._owners[name] not in labels:
-                warnings[
-                    f"The table {self._owners[name].partition('/')[2]} no longer exists, or the user may no longer read"
-                    f" it, so the topic {name} keeps its last rows. Check the user's grants. If the table was dropped,"
-                    f" delete the topic, or keep it with {configure_hint(name, REPLICA_OF, '')}."
-                ] = None
+        for name in self._list_leftovers(None):
+            warnings[f"{self._describe_leftover(name)} {_advise_on_leftover(name)}"] = None
         for pattern in self.database.list_patterns():
             if not any(matches(pattern, table) for table in tables):
                 hint = did_you_mean(pattern, [table.name for table in tables])

@@ -47,10 +47,11 @@ class Chunk(NamedTuple):
     changed: Mapping[int, Changed]
     is_last: bool
 
-    def select(self, spark: SparkSession, relation: int, position: int) -> DataFrame:
-        """Return a table's changes from a position on, in order."""
+    def select(self, spark: SparkSession, relation: int, start: int, end: int) -> DataFrame:
+        """Return a table's changes from the position ``start`` and before ``end``, in order."""
         rows = move_frame(self.rows, spark)
-        return rows.filter(f"relation = {relation} AND operation != '{pgoutput.END}' AND position >= {position}")
+        rows = rows.filter(f"relation = {relation} AND operation != '{pgoutput.END}' AND position >= {start}")
+        return rows if end == self.end else rows.filter(f"position < {end}")
 
 
 def decode_chunk(messages: DataFrame, layouts: Mapping[int, pgoutput.Layout], *, end: int, limit: int) -> Chunk:

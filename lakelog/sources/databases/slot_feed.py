@@ -28,6 +28,7 @@ from lakelog.ingest.messages.events import TableName
 from lakelog.latest.erasure.erased_keys import describe_erased
 from lakelog.metadata.pause import obey_pause
 from lakelog.metadata.tail import read_log_end
+from lakelog.model.acceptance import bind_input, bind_offsets, find_accepted_offsets
 from lakelog.model.mapping import RowMapping
 from lakelog.model.records import as_datetime
 from lakelog.model.results import Taken, TakenBatch
@@ -59,6 +60,8 @@ IDLE_ADVANCE_BYTES = 16 << 20
 # How long the slot keeps the changes of a topic that fails to load them.
 HOLD_MS = 3_600_000
 RETAINED_WARNING_BYTES = 1 << 30
+# The name under which the id of a hazard has the position at which its load ends.
+LOG_END = "log"
 
 
 class _Pending(NamedTuple):
@@ -100,6 +103,13 @@ class _Load:
     @property
     def stamp(self) -> str:
         return slot_loading.build_stamp(self.reader, self.entry["generation"])
+
+    def name_position(self) -> str:
+        """Return where the next append starts, for the id of a hazard."""
+        return f"{self.reader.source.identity} {self.position}"
+
+    def build_conflict(self) -> Conflict:
+        return Conflict(f"{self.topic}: another process loaded or restored the topic meanwhile.", fix="Retry later.")
 
 
 @contextlib.contextmanager
@@ -467,34 +477,48 @@ class SlotReader(PostgreSQLReader):
 
     @obey_pause()
     def _append(self, lakes: Lakes, pending: _Pending, chunk: Chunk) -> None:
+        """Append a table's part of a chunk. The changes for which a hazard was accepted get an append of their own."""
+        load = pending.load
+        with _keep_error(load):
+            topic = lakes.start_spark().open_registered(load.topic)
+            accepted = find_accepted_offsets(topic.accepted, load.name_position()).get(LOG_END, chunk.end)
+            end = min(accepted, chunk.end)
+            self._append_part(topic, pending, chunk, end)
+            if load.position is None:
+                return
+            if chunk.changed[load.logged.oid].last >= end and end < chunk.end:
+                last = read_last_state(topic.log, load.reader.source.identity)
+                if last is None or last.number != pending.last.number + 1:
+                    raise load.build_conflict()
+                self._append_part(topic, pending._replace(last=last), chunk, chunk.end)
+
+    def _append_part(self, topic: TopicContext, pending: _Pending, chunk: Chunk, end: int) -> None:
         load = pending.load
         position = load.position
         assert position is not None
         changed = chunk.changed[load.logged.oid]
-        with _keep_error(load):
-            topic = lakes.start_spark().open_registered(load.topic)
-            try:
+        binding = bind_offsets(load.name_position(), {LOG_END: end})
+        try:
+            with bind_input(lambda: binding):
                 result, label = slot_loading.append_changes(
                     topic,
                     load.reader,
-                    chunk.select(topic.spark, load.logged.oid, position),
+                    chunk.select(topic.spark, load.logged.oid, position, end),
                     pending.last,
-                    end=chunk.end,
+                    end=end,
                     epoch=pending.epoch,
                     partial=changed.last_partial >= position,
                     may_be_infinite=changed.last_infinite >= position,
                     is_few=changed.is_few,
                 )
-            except InvalidRecords:
-                # A full read changes the column's type, or names the row, or finds that it has been corrected since.
-                load.position = None
-                return
-            if result is None:
-                raise Conflict(
-                    f"{load.topic}: another process loaded or restored the topic meanwhile.", fix="Retry later."
-                )
-            load.batches.append(build_batch([label], result))
-            load.position = chunk.end
+        except InvalidRecords:
+            # A full read changes the column's type, or names the row, or finds that it has been corrected since.
+            load.position = None
+            return
+        if result is None:
+            raise load.build_conflict()
+        load.batches.append(build_batch([label], result))
+        load.position = end
 
     def _release(self, chunk: Chunk, confirmed: int, topics: set[str]) -> int:
         """Record in the index what the slot is about to give up, and return the position to advance it to."""

@@ -19,10 +19,12 @@ from lakelog.ingest.columns import clean_name
 from lakelog.ingest.messages.decoding import Decoding
 from lakelog.ingest.messages.events import TableName
 from lakelog.ingest.messages.kafka import DerivedTopic, describe_table
+from lakelog.ingest.messages.routing import NAMELESS
 from lakelog.ingest.messages.shapes import VOID, Shape, convert_to_shape, convert_to_type, merge_shapes
 from lakelog.ingest.messages.tables import format_origin, parse_origin
 from lakelog.ingest.messages.types import TableTypes
 from lakelog.metadata.pause import obey_pause
+from lakelog.model.acceptance import bind_input
 from lakelog.model.mapping import RowMapping
 from lakelog.model.results import Taken, TakenBatch
 from lakelog.model.retry import MAX_ATTEMPTS
@@ -83,7 +85,7 @@ class StreamReader(DatabaseReader):
         if isinstance(stream, KafkaSource):
             accepts_loss = not self.database.section.get("fail_on_data_loss", True)
             return KafkaFeed(stream, self._index, self.lakes, warn, accepts_loss=accepts_loss)
-        return FileFeed(stream, self._index, self.lakes, warn)
+        return FileFeed(stream, self._index, self.lakes, warn, self.database.includes)
 
     def list_tables(self) -> list[TableName]:
         """List the tables that have had messages."""
@@ -134,6 +136,9 @@ class StreamReader(DatabaseReader):
         def find_in(lake: LakeContext) -> Any:
             topic = lake.open_registered(load.topic)
             load.is_paused = topic.pause is not None
+            if not load.is_paused:
+                notices = self._feed.check_losses(topic, source, load.origin)
+                self.warnings |= {f"{load.topic}: {notice}": None for notice in notices}
             return self._feed.find_demand(topic, source, load.origin)
 
         try:
@@ -158,12 +163,18 @@ class StreamReader(DatabaseReader):
                     count=count,
                 )
             self.warnings[f"Skipped under skip_unreadable: {text}"] = None
-        self._feed.add_to_index(chunk)
         tables = self._index["table"]
         for group in filter(lambda group: group["origin"], chunk.groups):
             tables.setdefault(group["origin"], {}).update(
                 {name: True for name in ("truncates", "shared") if group[name]}
             )
+        omitting = {group["origin"] for group in chunk.groups if group["omits_deletes"]}
+        for group in chunk.groups:
+            if group["origin"] in omitting - {NAMELESS}:
+                tables[group["origin"]]["omits_deletes"] = True
+            elif group["origin"]:
+                tables[group["origin"]].pop("omits_deletes", None)
+        self._feed.add_to_index(chunk)
         for group in chunk.types:
             entry = tables[group["origin"]]
             entry["types"] = _combine_types(entry.get("types"), json.loads(group["types"]))
@@ -222,10 +233,11 @@ class StreamReader(DatabaseReader):
         facts = self._index["table"][load.origin]
         # Each of these options makes every append dearer, so only the tables that need them get them.
         settings = {"truncate.handling.mode": "delete"} if facts.get("truncates") else {}
-        settings |= {"table": str(load.table)} if facts.get("shared") else {}
+        settings |= {"table": str(load.table)} if facts.get("shared") or share.has_strays else {}
         count = sum(group["messages"] for group in self._chunk.groups if group["origin"] == load.origin)
         mapping = RowMapping.of(where=self.database.resolve(load.table).get("where"))
-        self._chunk.require_decodable(load.origin, topic.types)
+        with bind_input(lambda: share.token.binding):
+            self._chunk.require_decodable(load.origin, topic.log)
         records = self._chunk.select(topic.spark, share.condition, count, settings)
         try:
             result = try_append(topic, records, share.token, share.epoch, mapping=mapping)

@@ -41,7 +41,7 @@ from lakelog.sources.kafka import offsets
 from lakelog.sources.kafka import reader as kafka
 from lakelog.sources.kafka.admin import fetch_topic_id
 from lakelog.sources.kafka.client_options import describe_ineffective_options
-from lakelog.sources.kafka.new_columns import describe_new_columns
+from lakelog.sources.kafka.new_columns import comment_new_columns
 from lakelog.sources.kafka.offsets import OffsetBatch
 from lakelog.sources.kafka.reader import Connection
 from lakelog.sources.kafka.resync import Resynced, resync
@@ -191,7 +191,7 @@ def ingest(topic: TopicContext, source: KafkaSettings, *, on_progress: ProgressC
     """Append the new messages of a Kafka topic, up to its current end offsets.
 
     Raises:
-        Refused: Kafka deleted unread messages or tombstones (SOURCE_TRUNCATED), or the topic was recreated
+        Refused: Kafka deleted unread messages (SOURCE_TRUNCATED), or the topic was recreated
             (SOURCE_REPLACED).
         LakelogError: See `find_position` and `Topic.append`. Earlier appends stay in the log and are listed under
             ``taken`` in the error's details.
@@ -361,10 +361,9 @@ def _append_step(
         return None
     except kafka.DataLoss as error:
         raise _diagnose_data_loss(topic, source, position, step) from error
-    if result is None:
-        return None
-    had_rows = bool(position.last) or any(first for first, _ in result.offsets.values())
-    return replace(result, warnings=result.warnings | describe_new_columns(topic, records, earlier, had_rows=had_rows))
+    if result is not None:
+        comment_new_columns(topic, records, earlier)
+    return result
 
 
 def _diagnose_data_loss(

@@ -10,7 +10,7 @@ from typing import TYPE_CHECKING, NamedTuple
 
 from lakelog.api.operations.appending.sync import sync_rows
 from lakelog.checks.known_keys import CurrentRows
-from lakelog.errors import NOTHING_WRITTEN, InvalidRequest, Refused
+from lakelog.errors import NOTHING_WRITTEN, InvalidRequest
 from lakelog.ingest.inputs.mapping import parse_known_columns, translate_mapping_errors
 from lakelog.ingest.inputs.opening import FileOptions
 from lakelog.ingest.messages.kafka import KafkaRecords
@@ -21,7 +21,7 @@ from lakelog.latest.fresh import read_fresh_rows, read_topic_state
 from lakelog.log.loads import Appends
 from lakelog.log.unloaded_keys import find_unreadable_keys
 from lakelog.model.acceptance import Binding
-from lakelog.model.hazards import Hazard, apply_policy
+from lakelog.model.hazards import Affected, Hazard, apply_policy
 from lakelog.model.hints import command_hint, locate_source_option
 from lakelog.model.input_settings import MISSING_KEYS
 from lakelog.model.mapping import RowMapping
@@ -53,7 +53,7 @@ class Resynced:
 
 
 class _Missing(NamedTuple):
-    """The ``partition`` and ``offset`` of the live rows that Kafka lacks, and the ``key`` of its invalid messages."""
+    """The ``key``, ``partition`` and ``offset`` of the live rows that Kafka lacks, and its invalid messages."""
 
     rows: DataFrame
     invalid: DataFrame | None = None
@@ -67,7 +67,6 @@ def resync(
     ``cleanup`` has the Kafka topic's settings if it may have lost tombstones.
 
     Raises:
-        Refused: Keys are missing, and lost tombstones are the likely cause (SOURCE_TRUNCATED).
         InvalidRequest: Keys are missing and the topic rejects hazards, a mirror is to delete them, or a message's
             key cannot be read.
 
@@ -103,16 +102,8 @@ def resync(
     remedy = f"Delete these keys with {command}, or set {locate_source_option('missing_keys', *choices)}."
     if source.mirror:
         remedy = f"Mirror the source into a new topic, or set {locate_source_option('missing_keys', 'keep')}."
-    if is_certain:
-        raise Refused(
-            f"{topic.name}: {problem}",
-            effect=NOTHING_WRITTEN,
-            fix=remedy,
-            name="SOURCE_TRUNCATED",
-            source=str(source),
-            count=count,
-        )
-    problem += " Retention or another writer can be the cause too."
+    if not is_certain:
+        problem += " Retention or another writer can be the cause too."
     if cleanup is not None and cleanup is not UNKNOWN_CLEANUP and "delete" in cleanup.policy:
         return Resynced(warnings={f"{problem} {remedy}": 0})
     hazard = Hazard(
@@ -120,9 +111,19 @@ def resync(
         kind=MISSING_KEYS,
         fix=remedy,
         examples=find_affected(missing.select("key")).examples,
-        binding=Binding(source.identity, covers_findings=True),
+        binding=Binding(f"{source.identity} {count}", covers_findings=True),
+        always_stops=is_certain,
     )
     return Resynced(warnings=apply_policy(topic, {hazard: 0}))
+
+
+def find_missing_keys(
+    topic: TopicContext, source: KafkaSettings, connection: Connection, decoding: Decoding
+) -> Affected:
+    """Find the live keys that a Kafka topic no longer has. Cost: see `resync`."""
+    missing = _find_missing_rows(topic, source, connection, decoding).rows
+    with kafka_reader.translate_errors(connection):
+        return find_affected(missing.select("key"))
 
 
 def _find_missing_rows(
@@ -141,7 +142,7 @@ def _find_missing_rows(
             records = frames.checkpoint_lazily(records.select("key", "problem"))
         invalid = records.filter("problem IS NOT NULL")
         rows = rows.join(hint_shuffle(records.select("key")), "key", "left_anti")
-    return _Missing(frames.checkpoint_lazily(rows.select("partition", "offset")), invalid)
+    return _Missing(frames.checkpoint_lazily(rows.select("key", "partition", "offset")), invalid)
 
 
 def _are_loaded_from(topic: TopicContext, source: KafkaSettings, rows: DataFrame) -> bool:
@@ -178,6 +179,6 @@ def _delete_rows(topic: TopicContext, missing: DataFrame) -> Appended | None:
     empty = topic.spark.createDataFrame([], build_schema(key=topic.types.key, value=topic.types.value))
 
     def narrow(dump: Request, current: CurrentRows) -> tuple[Request, DataFrame]:
-        return dump, current.read_all().join(missing, ["partition", "offset"], "left_semi")
+        return dump, current.read_all().join(missing.drop("key"), ["partition", "offset"], "left_semi")
 
     return sync_rows(topic, empty, RowMapping(), narrow=narrow, skip_if_equal=True)[0]

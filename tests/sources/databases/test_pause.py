@@ -50,7 +50,10 @@ def test_directory_of_messages(cli, here):
     assert fall_behind(cli, lambda key: files.append(write_lines(here / "in", *build_inserts(key)))) == [(1, "file")]
 
     os.rename(files[1], "archived")
-    assert f"cars had not loaded {os.path.basename(files[1])}" in run(cli, "run --all").err
+    run(cli, "run --all")
+    run(cli, "resume cars")
+    for _ in range(2):
+        assert f"changes are missing. For example: {os.path.basename(files[1])}" in run(cli, "run --all", 2).err
     os.rename("archived", files[1])
     catch_up(cli)
 

@@ -11,6 +11,7 @@ from lakelog.api.binding.access import get_context
 from lakelog.api.operations.appending import sync
 from lakelog.sources.configured import parse_source
 from lakelog.storage import frames
+from tests.printed import run_printed
 from tests.sources.databases.replicas import LOGIN, assert_equal, list_appended, read_rows, run, run_json
 from tests.sources.databases.servers import PASSWORD
 
@@ -154,6 +155,7 @@ def test_guards_and_their_advice(postgres, cli, here):
     setting, section = re.search(r"set (types = .*?) under (\[.*?\])", result.err).groups()
     with (here / "lakelog.toml").open("a") as file:
         file.write(f"{section}\n{setting}\n")
+    run_printed(cli, result.err, "--accept dropped_table")
     run(cli, "run --all")
     assert read_rows("a") == [(4, "4.0"), (5, "NaN")]
 

@@ -131,12 +131,15 @@ def test_tombstones_after_partitions_were_added(shop, broker):
     assert shop.load("id") == [(1,)]
 
 
-def test_source_without_the_key_option_warns(shop, lake, broker):
+def test_source_without_the_key_option_stops(shop, lake, broker):
     shop.send((b"B", {"order_id": "b", "total": 1}), (b"a", {"order_id": "a", "total": 1}), (b"a", None))
     topic = lake.create_topic("orders", key="order_id STRING", value="total INT")
-    taken = take(topic, KafkaSource(shop.name, broker.address, decode={"value": "json"}, mapping=RowMapping.of("*")))
-    ((warning, count),) = taken.warnings.items()
-    assert "its tombstone will miss the row" in warning and (count, taken.records) == (1, 3)
+    source = KafkaSource(shop.name, broker.address, decode={"value": "json"}, mapping=RowMapping.of("*"))
+    with pytest.raises(InvalidRequest, match="its tombstone would miss the row.*key.identifies.row") as stopped:
+        take(topic, source)
+    assert not any(topic.ends().values())
+    topic.resume(accept=stopped.value.details["accept"])
+    assert take(topic, source).records == 3
 
 
 @pytest.mark.filterwarnings("ignore::lakelog.LakelogWarning")
@@ -160,11 +163,13 @@ def test_avro_evolves_in_a_catalog(shop, spark, registry):
         send(b"c", first, {"amount": 3})
         third = [{"name": "sum", "type": "long", "aliases": ["amount", "total"]}, currency, fee, either]
         send(b"b", third, {"sum": 2**40, "currency": "NOK", "fee": Decimal("0.50"), "either": 7})
-        assert "The schema has added fee with a default" in repr(lake.run(config)[0].to_dict())
+        with pytest.raises(InvalidRequest, match=r"added fee with a default, but it is NULL in 1 row.*backfill"):
+            lake.run(config)
+        lake.backfill(config, topic="orders")
         published = spark.table(table)
         assert published.dtypes[3:] == [("fee", "decimal(12,2)"), ("either", "variant")]
         assert sorted(published.selectExpr("* EXCEPT (either)", "string(either)").collect()) == [
-            ("a", 1, "EUR", None, None),
+            ("a", 1, "EUR", 1, None),
             ("b", 2**40, "NOK", Decimal("0.50"), "7"),
             ("c", 3, "EUR", 1, None),
         ]

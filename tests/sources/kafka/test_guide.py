@@ -7,16 +7,18 @@ import sys
 import time
 from dataclasses import replace
 from pathlib import Path
-from types import SimpleNamespace
 
 import pytest
 
 from lakelog import InvalidRequest, Refused
 from lakelog.model.mapping import RowMapping
 from lakelog.model.text import command_line_hints
-from lakelog.sources.databases.kafka_feed import KafkaFeed
 from lakelog.sources.kafka import compaction as kafka_compaction
 from lakelog.sources.kafka.source import KafkaSource
+from tests.ingest.debezium.streams import START_MS
+from tests.printed import run_printed
+from tests.sources.databases import replicas
+from tests.sources.databases.workloads import change
 from tests.sources.kafka.logs import take
 from tests.sources.kafka.servers import wait_until
 from tests.sources.kafka.topics import Message, create, delete, held, produce, truncate
@@ -65,9 +67,9 @@ def read_rows(topic):
 def test_lost_tombstones_stop_the_source_until_it_is_resynchronized(lake, broker, cli, tmp_path, monkeypatch):
     topic, source = load(lake, broker, "gone")
     lose_deletes(broker, "gone", "bc")
-    with command_line_hints(), pytest.raises(Refused, match="no longer has 2 keys") as refused:
+    with command_line_hints(), pytest.raises(InvalidRequest, match="no longer has 2 keys.*id=b; id=c") as refused:
         take(topic, source)
-    assert refused.value.name == "SOURCE_TRUNCATED"
+    assert "--accept missing_keys:" in str(refused.value)
     assert topic.ends() == {0: 4}
 
     monkeypatch.chdir(tmp_path)
@@ -162,14 +164,32 @@ def test_shell_reads_kafka_after_another_command_has_started_spark(broker, tmp_p
     assert "appended 2 records" in result.stdout
 
 
-def test_stream_of_a_database_stops_at_lost_tombstones(spark, broker):
+def test_stream_of_a_database_stops_at_lost_tombstones(spark, broker, cli, tmp_path, monkeypatch):
+    def send(ms, *changes):
+        for item in changes:
+            key, value = change(*item).values()
+            encoded = json.dumps({**key, "table": item[0]}).encode(), json.dumps(value).encode()
+            produce(broker, "tables", [Message(0, *encoded, ms)])
+
+    def is_gone():
+        send(kafka_compaction.read_clock(), ("cars", "u", 1, "b", 9))
+        return all(json.loads(key)["id"] != 2 for key, _, _ in held(broker, "tables").values())
+
+    monkeypatch.chdir(tmp_path)
+    # As over Spark Connect, the settings of the Kafka topic cannot be read.
+    monkeypatch.setattr(kafka_compaction, "get_jvm", None)
     create(broker, "tables", **COMPACTED)
-    (first,) = produce(broker, "tables", build_messages("a", 1)).values()
-    lose_deletes(broker, "tables", "a")
-    index = {"kafka": {"tables": {"0": {"end": 1, "last": [0, first[2]], "tables": {}}}}}
-    lakes, warnings = SimpleNamespace(start_spark=lambda: SimpleNamespace(spark=spark)), []
-    with pytest.raises(Refused, match="may have removed deletes.*fail_on_data_loss = false"):
-        KafkaFeed(KafkaSource("tables", broker.address), index, lakes, warnings.append, accepts_loss=False)
-    KafkaFeed(KafkaSource("tables", broker.address), index, lakes, warnings.append, accepts_loss=True)
-    (warning,) = warnings
-    assert "Kafka may have removed deletes from tables" in warning
+    section = f'kafka = "tables"\nbootstrap_servers = "{broker.address}"\ndecode = "debezium"'
+    Path("lakelog.toml").write_text(f'root = "./lake"\n[databases.depot]\n{section}\n')
+    send(START_MS, ("cars", "c", 1, "a", 1), ("vans", "c", 1, "a", 2), ("vans", "c", 2, "a", 3))
+    assert cli("run --all").code == 0
+    produce(broker, "tables", [Message(0, b'{"id": 2, "table": "vans"}', None, kafka_compaction.read_clock())])
+    wait_until(is_gone, lambda: "Kafka did not remove the tombstone", seconds=90)
+
+    # Only the table that lacks a key stops, and it stays stopped although the stream has been read past the gap.
+    for command in ("run --all", "run vans"):
+        stopped = cli(command)
+        assert stopped.code == 2 and re.search("no longer has 1 key .* For example: id=2", stopped.err), stopped
+    assert [row[-1] for row in replicas.read_rows("cars")] == ["b"]
+    run_printed(cli, stopped.err, "--accept")
+    assert cli("run vans").code == 0

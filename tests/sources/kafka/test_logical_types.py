@@ -17,7 +17,7 @@ import fastavro
 import pytest
 from pyspark import cloudpickle
 
-from lakelog import InvalidConfig, NotReady
+from lakelog import InvalidRequest, NotReady
 from lakelog.ingest.messages import json_schemas
 from lakelog.ingest.messages.avro import build_reader
 from lakelog.ingest.messages.decoding import Decoding
@@ -167,10 +167,36 @@ def test_appends_decode_by_default_and_stop_at_an_encoded_column(lake, spark, re
     assert [row["value"].asDict() for row in new.read().collect()] == [VALUES] * 3
 
     old = lake.create_topic("old", key="id BIGINT", value="price STRING, released INT", settings=config)
-    with pytest.raises(InvalidConfig, match="Kafka Connect encodes price, released.*logical.types=false"):
+    with pytest.raises(InvalidRequest, match="Kafka Connect encodes price, released.*logical.types=false"):
         append(old, "json", write_row(registry, "json"))
     assert append(old, "json", write_row(registry, "json"), "false") == []
     assert [tuple(row["value"]) for row in old.read().collect()] == [(EVENT["payload"]["after"]["price"], -1)]
+
+
+@pytest.mark.integration
+@pytest.mark.long
+@pytest.mark.filterwarnings("ignore::lakelog.LakelogWarning")
+def test_encoded_column_is_published_as_chosen(lake, broker, registry):
+    def run(key, **option):
+        topics.produce(broker, "prices", [topics.Message(0, key, write_json(registry, schema, {"price": "BNI="}))])
+        decode = {"value": "json", **registry.options, **option}
+        source = {"kafka": "prices", "bootstrap_servers": broker.address, "decode": decode}
+        lake.run({"topics": {"prices": {"sources": [source]}}})
+
+    def read():
+        return dict(lake.spark.read.format("delta").load(f"{lake.root}/prices/published").collect())
+
+    schema = {"type": "struct", "fields": [{"field": "price", **DECIMAL}]}
+    topic = lake.create_topic("prices", key="id BIGINT", value="price STRING", settings={"publish.table": "true"})
+    topics.create(broker, "prices")
+    run(b"1", **{"logical.types": "false"})
+    with pytest.raises(InvalidRequest, match="Kafka Connect encodes price.*retention ends") as stopped:
+        run(b"2")
+    assert read() == {1: "BNI="}
+    topic.resume(accept=stopped.value.details["accept"])
+    with pytest.raises(InvalidRequest, match="Kafka Connect encodes price"):
+        run(b"3")
+    assert read() == {1: "BNI=", 2: "12.34"}
 
 
 @pytest.mark.parametrize(("kind", "schema"), [("AVRO", build_record([{"name": "id", "type": "long"}])), ("JSON", {})])

@@ -4,7 +4,7 @@ from types import SimpleNamespace
 
 import pytest
 
-from lakelog import InvalidRequest, Lake, Refused
+from lakelog import InvalidRequest, Lake
 from lakelog.api.binding.access import get_context
 from lakelog.log.ledger import LedgerEntry, SourceToken
 from lakelog.model.config import TopicConfig
@@ -69,6 +69,6 @@ def test_missing_keys_stop_until_accepted_if_the_cleanup_is_unknown(report_missi
 
 
 def test_lost_tombstones_stop_the_source(report_missing_key):
-    with pytest.raises(Refused) as caught:
+    with pytest.raises(InvalidRequest, match="no longer has 1 key.*resync") as stopped:
         report_missing_key(Cleanup("compact", 100))
-    assert caught.value.name == "SOURCE_TRUNCATED"
+    assert report_missing_key(Cleanup("compact", 100), stopped.value.details["accept"]).deletes is None
