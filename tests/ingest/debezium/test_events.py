@@ -5,6 +5,7 @@ import json
 import pytest
 
 from lakelog import InvalidRequest
+from lakelog.ingest.messages import spark_decoder
 from lakelog.ingest.messages.decoding import Decoding
 from lakelog.ingest.messages.events import TableName
 from lakelog.ingest.messages.kafka import collect_sample, derive_topic, describe_table
@@ -159,6 +160,22 @@ def test_risk_in_the_connector_gets_a_warning(messages, options, warning):
     records = decode_lines(messages, KEY, {"status": "string"}, options, ignore_unknown=True)
     warnings = " ".join(filter(None, (record["warnings"] for record in records)))
     assert warning in warnings if warning else not warnings
+
+
+@pytest.mark.parametrize(
+    ("parts", "lines", "expected"),
+    [
+        ([("a", 5, 5), ("b", 9, 9)], True, (9, False)),
+        ([("b", 3, 3), ("a", 5, 5)], True, (3, True)),  # the second file repeats a part of the first
+        ([("a", 5, 5), ("b", 3, 3)], False, (3, False)),  # Kafka partitions
+        ([("a", 5, 4), ("b", 9, 9)], False, (4, True)),
+        ([], False, (None, False)),
+    ],
+)
+def test_batch_that_ends_within_a_redelivery(parts, lines, expected):
+    same = {"event": "change", "unpositioned": False, "block": 0, "last_order": 0}
+    groups = [{**same, "src": src, "position": highest, "last_position": last} for src, highest, last in parts]
+    assert spark_decoder._find_last_positions(groups, lines=lines) == expected
 
 
 STORED = ServerProgress("depot/11", 900, seen_at=10_000)

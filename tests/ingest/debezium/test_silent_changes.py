@@ -4,7 +4,7 @@ import json
 
 import pytest
 
-from lakelog import InvalidRequest
+from lakelog import InvalidRequest, Lake
 from lakelog.checks.cdc_order import REDELIVERED
 from lakelog.model.acceptance import get_kind
 from tests.ingest.change_formats.test_messages import build_dms, build_maxwell, build_mongodb
@@ -19,6 +19,9 @@ from tests.ingest.debezium.streams import (
     van,
     write_lines,
 )
+from tests.job.catalogs import create_schema
+from tests.platforms.connect_server import connect_to
+from tests.tiers import require_in_ci
 
 pytestmark = [pytest.mark.long, pytest.mark.filterwarnings("ignore::lakelog.LakelogWarning")]
 BY_ARRIVAL = {"compaction.strategy": "offset"}
@@ -58,6 +61,7 @@ def test_a_column_that_is_added_with_a_default(lake, tmp_path):
     assert stream.read("tier") == {1: "gold", 2: "basic"}
 
 
+@pytest.mark.required
 def test_both_schemas_in_the_first_load(lake, tmp_path):
     topic = create_vans(lake, value="name STRING, tier STRING, note STRING")
     old = [with_schema("c", van(key, "a") | {"note": note}, key) for key, note in ((1, "x"), (2, "x"), (3, None))]
@@ -80,7 +84,7 @@ def test_a_column_that_is_dropped_between_two_runs(lake, tmp_path):
     assert stream.read("note") == {1: None, 2: "x", 3: None}
 
 
-@pytest.mark.parametrize("strategy", ["offset", "timestamp", "column"])
+@pytest.mark.parametrize("strategy", require_in_ci(["offset", "timestamp", "column"], "timestamp"))
 def test_an_unfinished_redelivery_changes_no_row(lake, tmp_path, strategy):
     settings = {"compaction.strategy": strategy, "compaction.strategy.column": "name"}
     stream = Stream(lake, tmp_path, **settings)
@@ -184,9 +188,21 @@ def test_a_nested_update_without_its_document(lake, tmp_path):
     assert stream.read("engine.size") == {1: 3}
 
 
+@pytest.mark.required
 def test_a_restart_names_the_keys_that_have_changed_since(lake, tmp_path):
     topic = create_vans(lake)
     append(topic, tmp_path, postgresql("c", van(1, "a"), 900))
     with pytest.raises(InvalidRequest, match=r"positions went back.* For example: id=3\. "):
         append(topic, tmp_path, postgresql("c", van(2, "a"), 901), postgresql("c", van(3, "b"), 5, second=60))
     assert read_rows(topic) == [(1, "a")]
+
+
+@pytest.mark.classic("starts a Spark Connect server in the session's JVM")
+def test_over_spark_connect_in_a_catalog(spark, tmp_path):
+    with create_schema(spark) as root, connect_to(spark) as client:
+        topic = create_vans(Lake(client, root), **BY_ARRIVAL, **{"unknown.columns": "add"})
+        changes = [with_schema("c", van(1, "a"), 1), with_schema("u", van(1, "b"), 2)]
+        assert REDELIVERED in append(topic, tmp_path, *changes, changes[0])
+        with pytest.raises(InvalidRequest, match="added tier with a default.* For example: id=1"):
+            append(topic, tmp_path, with_schema("c", van(2, "a") | {"tier": "gold"}, 10, "basic"))
+        assert read_rows(topic) == [(1, "b")]
