@@ -82,8 +82,10 @@ class Shop:
             f" FROM VALUES {', '.join(map(str, rows))} AS t(id, qty, rev)"
         )
 
-    def adopt(self, order_by="rev", kept="created"):
-        self.lake.adopt("orders", self.table, key_columns="id", order_by=order_by, settings={"keep.columns": kept})
+    def adopt(self, order_by="rev"):
+        # New rows are to have no ``created``, and order 5 is known to differ from its events.
+        settings = {"keep.columns": "created", "input.hazards.allowed": "differs_from_table"}
+        self.lake.adopt("orders", self.table, key_columns="id", order_by=order_by, settings=settings)
         return self.lake.topic("orders")
 
     def run(self, **settings):
@@ -146,7 +148,7 @@ def test_stored_versions_tell_the_position(shop):
 
 @with_sources("folder")
 def test_a_column_that_only_the_old_job_filled_stops_the_takeover(shop):
-    shop.create_table()
+    shop.create_table([(5, 50, 1) if row[0] == 5 else row for row in ROWS])
     shop.source.send(PENDING)
     before = shop.read()
     options = {"source": shop.source.path, "key_columns": "id", "order_by": "rev", "delete_when": "op = 'D'"}
@@ -154,13 +156,13 @@ def test_a_column_that_only_the_old_job_filled_stops_the_takeover(shop):
         shop.lake.adopt("orders", shop.table, **options)
     assert (stop.value.name, shop.read()) == ("SOURCE_DIFFERS", before)
 
-    shop.adopt(kept="")
+    shop.lake.adopt("orders", shop.table, key_columns="id", order_by="rev")
     with pytest.raises(InvalidRequest, match="lacks created, for which every row") as stop:
         shop.run()
     assert shop.read() == before
     eval(re.search(r"lake\.topic.*?}\)", str(stop.value))[0], {"lake": shop.lake})
     shop.run()
-    assert shop.read() == EXPECTED
+    assert shop.read() == EXPECTED | {5: (50, "old")}
 
 
 @with_sources("folder", "catalog")

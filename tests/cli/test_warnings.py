@@ -52,12 +52,13 @@ def expect(spark, cli, tmp_path, monkeypatch):
 
 @pytest.mark.long
 def test_every_entry_point_shows_a_warning(expect, spark, tmp_path, monkeypatch, capsys):
-    text = "Every write gives this warning."
+    text = "Every write to the log gives this warning."
     get_lock_path = lock.get_lock_path
 
-    def warn_and_locate(*arguments):
-        warn(text)
-        return get_lock_path(*arguments)
+    def warn_and_locate(session, table):
+        if str(table).endswith("bronze"):
+            warn(text)
+        return get_lock_path(session, table)
 
     monkeypatch.setattr(lock, "get_lock_path", warn_and_locate)
     expect(CREATE, text)
@@ -68,6 +69,7 @@ def test_every_entry_point_shows_a_warning(expect, spark, tmp_path, monkeypatch,
         assert choice in result.err
     assert logging.getLogger("lakelog").level == logging.NOTSET
 
+    write("in/2.csv", "id,item,rev", "1,nut,2")
     assert entry.run("run", ["--topic", "t"]) == 0
     printed = capsys.readouterr().err
     assert printed.count(text) == 1 and "DEBUG" not in printed

@@ -198,8 +198,7 @@ def test_older_log_is_kept_on_request(shop):
 def test_copy_from_before_a_revert_does_not_undo_it(shop, table):
     shop.put_back("after the revert", "orders/bronze", "orders/silver", "orders/published")
     shop.put_back("before the revert", table)
-    if table == "orders/bronze":
-        shop.follow(shop.run("run orders", code=70))
+    shop.follow(shop.run("run orders", code=70))
     shop.check_next_run(YESTERDAY)
 
 
