@@ -36,7 +36,8 @@ POLL_SECONDS = 0.02
 # Error codes from file systems that do not support locks.
 UNSUPPORTED_ERRNOS = (errno.ENOLCK, errno.ENOSYS, errno.EOPNOTSUPP, errno.ENOTSUP, errno.EINVAL)
 _registry_lock = threading.Lock()
-_locks: dict[str, _TableLocks] = {}
+# By process id and file, because a forked process cannot use the locks of its parent.
+_locks: dict[tuple[int, str], _TableLocks] = {}
 
 
 class _TableLocks(NamedTuple):
@@ -77,10 +78,11 @@ def _hold_lock(spark: SparkSession | None, table: TableRef, creating: bool) -> I
     if file is None or not (creating or os.path.isdir(os.path.dirname(os.path.dirname(os.path.dirname(file))))):
         yield
         return
+    key = (os.getpid(), file)
     with _registry_lock:
-        if file not in _locks:
-            _locks[file] = _create_locks(file)
-        locks = _locks[file]
+        if key not in _locks:
+            _locks[key] = _create_locks(file)
+        locks = _locks[key]
     if not wait_in_steps(lambda seconds: locks.threads.acquire(timeout=seconds), LOCK_TIMEOUT_SECONDS):
         raise _build_timeout_error(file)
     try:
@@ -98,7 +100,7 @@ def _find_shared_lock(spark: SparkSession | None, table: TableRef) -> str | None
 
 def is_locked(table: TableRef) -> bool:
     """Return, inside `table_lock`, whether other processes really are excluded."""
-    locks = _locks.get(get_lock_path(None, table) or "")
+    locks = _locks.get((os.getpid(), get_lock_path(None, table) or ""))
     return locks is not None and locks.processes.is_locked
 
 

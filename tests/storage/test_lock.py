@@ -193,3 +193,21 @@ def test_file_system_without_locks_needs_a_declared_single_writer(tmp_path, monk
     monkeypatch.setenv("LAKELOG_SINGLE_WRITER", "true")
     with table_lock(None, table):
         assert not is_locked(table)
+
+
+def test_forked_process_takes_a_lock_that_its_parent_has_used(tmp_path):
+    script = """
+import os, sys
+from lakelog.model.names import TableRef
+from lakelog.storage.lock import is_locked, table_lock
+
+table = TableRef.of(sys.argv[1], "orders", "bronze")
+with table_lock(None, table):
+    pass
+if os.fork():
+    os.wait()
+with table_lock(None, table):
+    print(is_locked(table), flush=True)
+"""
+    result = subprocess.run([sys.executable, "-c", script, str(tmp_path)], capture_output=True, text=True, check=True)
+    assert result.stdout.split() == ["True", "True"], result.stderr
