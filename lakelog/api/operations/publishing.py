@@ -22,7 +22,7 @@ from lakelog.publishing.ownership import Predecessor
 from lakelog.publishing.target import SETTING
 from lakelog.publishing.verify import verify_published
 from lakelog.quality import findings, suite_loader
-from lakelog.storage import table_properties
+from lakelog.storage import table_properties, tables
 from lakelog.storage.table_properties import PREFIX
 
 LOGGER = logging.getLogger("lakelog")
@@ -91,10 +91,13 @@ def publish_audited(context: TopicContext) -> Published | None:
 
 def publish_newest(context: TopicContext, *, overwrite: bool = False, audit: bool = True) -> Published:
     """Publish the newest version. With ``audit``, it must first pass the topic's table suite."""
+    # An interrupted restore or revert must end first, because it changes the rows.
+    context.prepare_write()
     version = None
-    if audit:
-        context.refresh()
-        if suite_loader.load_gate_suite(context.log, "table") and (overwrite or state.is_due(context.log)):
+    if audit and suite_loader.load_gate_suite(context.log, "table"):
+        # Even with nothing to audit, name the version, so that a concurrent merge is not published unchecked.
+        version = tables.read_latest_version(context.spark, context.log.silver)
+        if overwrite or state.is_due(context.log):
             version = require_audit(context)
     return publish_topic(context, version=version, overwrite=overwrite)
 
