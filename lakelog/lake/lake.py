@@ -331,7 +331,11 @@ class Lake(BaseLake):
 
     @operation
     def apply(
-        self, config: str | os.PathLike[str] | Mapping[str, Any] | None = None, *, dry_run: bool = False
+        self,
+        config: str | os.PathLike[str] | Mapping[str, Any] | None = None,
+        *,
+        topic: str | None = None,
+        dry_run: bool = False,
     ) -> Applied:
         """Create or update topics to match a configuration, as ``lakelog apply`` does.
 
@@ -339,6 +343,7 @@ class Lake(BaseLake):
             config: The path of a lakelog.toml, or a mapping in its shape, such as the result of `init`. Defaults to
                 LAKELOG_CONFIG or the nearest lakelog.toml. Its root and session are ignored. In a mapping, relative
                 paths start at the working directory.
+            topic: The topic to apply. Defaults to every topic in the configuration.
             dry_run: Only report what would change.
 
         Returns:
@@ -350,7 +355,7 @@ class Lake(BaseLake):
         self._context.require_session("apply")
         from lakelog.lake import notebook
 
-        return notebook.apply(self, config, dry_run=dry_run)
+        return notebook.apply(self, config, topic, dry_run=dry_run)
 
     @operation
     def upgrade(

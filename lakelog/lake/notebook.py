@@ -72,9 +72,9 @@ def run(lake: BaseLake, config: Config, options: RunOptions, *, stop: threading.
     raise error from (error.__cause__ if original is error else original)
 
 
-def apply(lake: BaseLake, config: Config, *, dry_run: bool) -> Applied:
+def apply(lake: BaseLake, config: Config, topic: str | None, *, dry_run: bool) -> Applied:
     """Create or update the declared topics."""
-    return apply_settings(get_context(lake), _load(lake, config), None, dry_run=dry_run)
+    return apply_settings(get_context(lake), _load(lake, config), topic, dry_run=dry_run)
 
 
 def upgrade(lake: BaseLake, config: Config, *, dry_run: bool) -> Upgraded:

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from lakelog.api.binding.context import TopicContext
+from lakelog.api.binding.decorator import operation
 from lakelog.api.binding.lake_context import LakeContext
 from lakelog.api.operations.topics.upgrading import upgrade_lake
 from lakelog.errors import InvalidConfig, NotReady
@@ -13,6 +14,7 @@ from lakelog.sources.databases.config import REPLICA_OF
 from lakelog.sources.upgrade import describe_changes
 
 
+@operation
 def upgrade_project(context: LakeContext, settings: Settings, *, dry_run: bool) -> Upgraded:
     """Upgrade the lake. See `Lake.upgrade`."""
 

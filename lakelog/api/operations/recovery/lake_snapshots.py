@@ -92,6 +92,7 @@ def snapshot_lake(
     ]
 
 
+@operation
 def restore_lake(
     context: LakeContext,
     to: At,
