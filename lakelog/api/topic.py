@@ -436,8 +436,8 @@ class Topic:
                     self._context.require_session(f"append with {name}=")
             return self._native.writer.append(source, AppendOptions(expected_offset, token, epoch, problems))
         mapping = RowMapping.of(**mapping_options)
-        if token is None and expected_offset is None:
-            token = named_files.derive_token(self._context, source, file_options | mapping_options)
+        if token is None and not expected_offset:
+            token = named_files.derive_token(self._context, source, file_options, mapping)
         return append.append_records(
             self._context,
             source,

@@ -206,6 +206,7 @@ def build_conditions(
     token = options.parsed_token
     if token is not None:
         token.require_unchanged()
+        token = token.bind(log)
     checked = log.config.flag("check.expected.offsets")
     per_key = checked and log.config.text("check.expected.offsets.scope") == "key"
     of_partitions = parse_expected_offsets(options.expected_offset, log.partitions) if checked else {}

@@ -94,6 +94,10 @@ class Token:
         """Whether the token is derived from the input, so that both must come from the same read."""
         return False
 
+    def bind(self, log: TopicLog) -> Token:
+        """Return the token to commit to a log with this configuration."""
+        return self
+
     def require_unchanged(self) -> None:
         """Check, after reading and before writing, that the input is unchanged. Does nothing for a plain token."""
 

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import os
+import re
 from collections.abc import Sequence
 from typing import TYPE_CHECKING
 
@@ -10,6 +11,7 @@ from lakelog.errors import NOTHING_WRITTEN, InvalidRequest
 from lakelog.ingest.files.file_order import format_file_path
 from lakelog.model.names import TableRef, to_local_path
 from lakelog.storage import table_properties
+from lakelog.storage.filesystem import open_filesystem
 from lakelog.storage.location import resolve_local_path
 
 if TYPE_CHECKING:
@@ -35,6 +37,19 @@ def is_table(spark: SparkSession, path: str) -> bool:
     except Exception:
         # Platforms refuse the question for plain files in many ways. Reading them reports any real problem.
         return False
+
+
+def find_last_commit(location: str) -> str | None:
+    """Return the newest commit file of the Delta table at a location, or None if there is none. Needs no Spark."""
+    from pyarrow import fs
+
+    system, path = open_filesystem(location)
+    folder = f"{path.rstrip('/')}/{DELTA_LOG}"
+    if system.get_file_info(folder).type != fs.FileType.Directory:
+        return None
+    names = [entry.base_name for entry in system.get_file_info(fs.FileSelector(folder))]
+    commits = [name for name in names if re.fullmatch(r"\d{20}\.json", name)]
+    return f"{location.rstrip('/')}/{DELTA_LOG}/{max(commits)}" if commits else None
 
 
 def reject_table_files(spark: SparkSession, uris: Sequence[str]) -> None:
