@@ -58,19 +58,22 @@ class InputIdentity:
             return self
         return replace(self, text=f"given:{self.as_given}", as_given=None)
 
-    def require_unchanged(self) -> None:
+    def require_unchanged(self, *, may_add: bool = False) -> None:
         """Check that the files are unchanged. Call this after reading them and before writing.
 
         Raises:
-            Refused: A file was changed, added or removed since the identity was computed (SOURCE_CHANGED).
+            Refused: A file was changed or removed since the identity was computed (SOURCE_CHANGED). Without
+                ``may_add``, a new file counts too.
         """
         try:
             current = {(file.place, file.size, file.modified) for file in _list_files(self.paths) if not file.hidden}
         except NotFound:
             current = set()
-        changed = sorted(location for location, _, _ in current.symmetric_difference(self.seen))
+        changed = set(self.seen) - current
+        if not may_add:
+            changed |= current.difference(self.seen)
         if changed:
-            raise build_changed_error(changed[0])
+            raise build_changed_error(min(changed)[0])
 
 
 def build_changed_error(file: str) -> Refused:

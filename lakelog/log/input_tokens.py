@@ -55,8 +55,8 @@ class InputToken(Token):
         return replace(self, columns=_abbreviate([log.types.value.simpleString(), *settings]))
 
     def require_unchanged(self) -> None:
-        """Raise an error if the files have changed."""
-        self.identity.require_unchanged()
+        """Raise an error if the files have changed. A new file in a directory only makes the next append no repeat."""
+        self.identity.require_unchanged(may_add=True)
 
     def agrees_with(self, use: StoredRow, field: str) -> bool:
         """Return whether an earlier use has the same value in a field. The jobs of release 0.10.0 stored none."""

@@ -50,6 +50,16 @@ def test_rule(stored, appended_ms, loads, outcome):
         assert find_repeated("t", TOKEN, [use], loads) is {"skip": use, "load": None}[outcome]
 
 
+def test_directory_may_get_a_file_during_its_append(tmp_path, write_file):
+    write_file("a.csv", "id", "1")
+    token = InputToken("a", identify_files([str(tmp_path)]))
+    write_file("b.csv", "id", "2")
+    token.require_unchanged()
+    write_file("a.csv", "id", "1", "3")
+    with pytest.raises(Refused, match=r"a\.csv changed while it was being read"):
+        token.require_unchanged()
+
+
 def test_last_commit_identifies_a_delta_table(tmp_path, write_file):
     assert find_last_commit(write_file("a.csv", "id")) is None
     assert find_last_commit(str(tmp_path)) is None
