@@ -18,7 +18,7 @@ if TYPE_CHECKING:
 commands = typer.Typer()
 
 
-@register_command(commands, example="lakelog backfill orders --dry-run")
+@register_command(commands, example="lakelog backfill prices --dry-run")
 def backfill(call: CommandContext, topic: TopicArgument, *, flags: BackfillFlags) -> None:
     """Build a topic again from lakelog.toml, beside the live one, and switch to it.
 

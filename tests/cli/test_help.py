@@ -154,11 +154,14 @@ def test_help_examples_work(cli: Cli, spark: SparkSession, tmp_path: Path, monke
     assert cli('topic create products --key "sku STRING" --value "price INT"').code == 0
     command_names = [command for command in commands(cli) if command not in WITH_DATABASE]
     assert set(FIRST + LAST) < set(command_names)
+    sampled = r"Of \d sampled rows?: .*\n"
     notices = {
-        "adopt": r"Nothing shows that sales\.customers loses the keys .*\n",
+        "init": sampled,
+        "adopt": rf"Nothing shows that sales\.customers loses the keys .*\n{sampled}",
         "restore": r"Warning: This restore changes no row: .*\n",
         "topic delete": r"The published table .* stays, with its rows.*\n",
-        "demo": r"Error \(GATE_FAILED\): .*day5\.csv.*\nError \(GATE_FAILED\): 1 of 1 topics failed: orders\.\n",
+        "demo": sampled
+        + r"Error \(GATE_FAILED\): .*day5\.csv.*\nError \(GATE_FAILED\): 1 of 1 topics failed: orders\.\n",
     }
     failures = {}
     for command in [*FIRST, *[command for command in command_names if command not in FIRST + LAST], *LAST]:

@@ -85,7 +85,9 @@ def test_options_reach_the_reader_from_every_entry_point(lake, cli, tmp_path, mo
     )
     created = cli(f"topic create t --like in/a.csv --key-columns order_id --set input.hazards=fail --yes {flags}")
     assert created.code == 0 and "Detected the CSV delimiter ';'." in created.err, created.err
-    rejected = cli(f"append t 10.csv 9.csv {flags}")
+    # The order of two files matters only if they share a key.
+    write(tmp_path, {"8.csv": header * 2 + first.replace("Ann", "Eve")})
+    rejected = cli(f"append t 9.csv 8.csv {flags}")
     assert rejected.code == 2 and "--file-order 'given'" in rejected.err, rejected.err
     for command in (f"append t 9.csv 10.csv {flags} --file-order 'given'", "append t"):
         result = cli(command)

@@ -39,7 +39,8 @@ def test_result_is_cast_as_the_merge_did(spark, lake, tmp_path):
             " day DATE, midnight TIMESTAMP, opened TIMESTAMP) USING delta"
         )
         clean(rows).createOrReplaceTempView("batch")
-        spark.sql(f"MERGE INTO delta.`{table}` t USING batch s ON t.id = s.id WHEN NOT MATCHED THEN INSERT *")
+        clauses = "WHEN MATCHED THEN UPDATE SET * WHEN NOT MATCHED THEN INSERT *"
+        spark.sql(f"MERGE INTO delta.`{table}` t USING batch s ON t.id = s.id {clauses}")
         spark.catalog.dropTempView("batch")
 
     production = tmp_path / "production"
