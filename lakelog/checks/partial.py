@@ -50,6 +50,8 @@ MAX_ROUNDS = 8
 NO_RULES = RowRules()
 # Becomes the column ``absent`` of the completed request.
 STILL_ABSENT = "still_absent"
+# The problem of a record that `_hide_records` has hidden.
+HIDDEN = "rejected"
 
 
 def complete_records(
@@ -180,7 +182,7 @@ def _hide_records(records: DataFrame, hidden: DataFrame) -> DataFrame:
     marked = records.join(hidden.withColumn("is_hidden", F.lit(True)), "row_order", "left")
     is_kept = F.col("is_hidden").isNull()
     columns = {
-        "problem": F.coalesce("problem", F.when(~is_kept, "rejected")),
+        "problem": F.coalesce("problem", F.when(~is_kept, HIDDEN)),
         "version": F.when(is_kept, F.col("version")),
     }
     return marked.filter(is_kept | ~F.col("tombstone")).withColumns(columns).select(*records.columns)
@@ -354,10 +356,11 @@ def _fill_fields(log: TopicLog, records: DataFrame, names: list[str], no_row: st
     earlier = _select_earlier_records(is_current_row.desc(), "rank")
     live = ~F.col("tombstone")
     ranked = add_ranks(log, records)
-    wins = F.col("problem").isNull()
+    is_newer = F.lit(True)
     if log.rule.versioned:
         ranked = ranked.withColumn("current_rank", F.max(F.when(is_current_row, F.col("rank"))).over(earlier))
-        wins &= F.expr("current_rank IS NULL OR rank > current_rank")
+        is_newer = F.expr("current_rank IS NULL OR rank > current_rank")
+    wins = F.col("problem").isNull() & is_newer
     # A soft delete leaves the row's values in place, so the key's next record updates that row.
     has_values = live
     sets_values = wins
@@ -397,7 +400,9 @@ def _fill_fields(log: TopicLog, records: DataFrame, names: list[str], no_row: st
     if no_row is not None:
         is_base = wins & F.col("unavailable").isNull()
         has_row = F.coalesce(F.last(F.when(is_base, live), ignorenulls=True).over(earlier), F.lit(False))
-        lacks_row = wins & ~has_row & live & (F.size("absent") > 0)
+        # A hidden record must keep this problem, or it would be rejected only in every other round.
+        would_win = wins | (F.col("problem").eqNullSafe(HIDDEN) & is_newer)
+        lacks_row = would_win & ~has_row & live & (F.size("absent") > 0)
         if log.rule.versioned:
             # A repeated event needs no row if a newer record has arrived before it.
             lacks_row &= F.expr("before IS NULL OR rank > before")

@@ -169,6 +169,20 @@ def test_truncate_with_mapping_and_quarantine(lake, tmp_path):
 
 
 @pytest.mark.long
+def test_placeholder_without_an_accepted_row_is_quarantined_and_stops_nothing(lake, tmp_path):
+    suites = write(tmp_path, "orders", append=[row_rule("known", "status != 'bad'")])
+    config = {**POSITION_ORDERING, "quality.suites": suites, "quality.on.failure": "quarantine", "publish.table": True}
+    topic = lake.create_topic("orders", key="id BIGINT", value="status STRING", settings={**config, **ANY_TIME})
+    # Key 2's insert fails the rule, and key 3 has none.
+    inserts = [build_change("c", 1, 10), build_change("c", 2, 20, "bad")]
+    updates = [build_change("u", key, 30 + key, "__debezium_unavailable_value") for key in (1, 2, 3)]
+    result = topic.append(build_records(lake.spark, [*inserts, *updates]))
+    assert (result.records, result.quarantined) == (2, 3)
+    topic.merge()
+    assert lake.spark.read.format("delta").load(topic.publish().table).collect() == [(1, "live")]
+
+
+@pytest.mark.long
 def test_run_reports_quarantined_messages_and_added_columns(lake, cli, tmp_path):
     quality = {"quality.suites": write(tmp_path, "orders", append=[]), "quality.on.failure": "quarantine"}
     topic = lake.create_topic(
