@@ -53,19 +53,19 @@ def expect(spark, cli, tmp_path, monkeypatch):
 @pytest.mark.long
 def test_every_entry_point_shows_a_warning(expect, spark, tmp_path, monkeypatch, capsys):
     text = "Every write to the log gives this warning."
-    get_lock_path = lock.get_lock_path
+    hold_lock = lock._hold_lock
 
-    def warn_and_locate(session, table):
+    def warn_and_hold(session, table, creating):
         if str(table).endswith("bronze"):
             warn(text)
-        return get_lock_path(session, table)
+        return hold_lock(session, table, creating)
 
-    monkeypatch.setattr(lock, "get_lock_path", warn_and_locate)
+    monkeypatch.setattr(lock, "_hold_lock", warn_and_hold)
     expect(CREATE, text)
     write("in/1.csv", "id,item,rev", "1,bolt,1")
     result = expect("run t --json --debug", text)
     assert text in " ".join(json.loads(result.out)["warnings"])
-    for choice in ("with the Spark writer", "the plan for a small table", "reading metadata with delta-rs"):
+    for choice in ("that Spark prepared", "the plan for a small table", "reading metadata with delta-rs"):
         assert choice in result.err
     assert logging.getLogger("lakelog").level == logging.NOTSET
 

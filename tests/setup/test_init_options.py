@@ -171,7 +171,7 @@ def test_repeated_command_adjusts_the_section(cli, spark):
 
 
 @pytest.mark.long
-@pytest.mark.filterwarnings("ignore:.*Using")
+@pytest.mark.filterwarnings("ignore:.*(Using|sampled row)")
 @pytest.mark.parametrize(
     ("name", "text", "keywords"),
     [
