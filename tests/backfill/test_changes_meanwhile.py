@@ -86,3 +86,44 @@ def test_an_erased_key_does_not_return_in_another_spelling(lake, tmp_path):
 
     assert project.stop(Refused).name == "INPUT_MAY_RETURN"
     assert not (tmp_path / "lake/orders__backfill/bronze").exists()
+
+
+def test_a_new_hash_reaches_flagged_rows_the_history_and_a_reading_topic(lake, clock, tmp_path):
+    settings = {
+        "publish.table": True,
+        "publish.history.table": True,
+        "history.keep": True,
+        "soft.delete.column": "gone",
+    }
+    project = Project(lake, tmp_path / "in", source={"sync": True}, settings=settings)
+    reader = {"key": "id BIGINT", "value": "email STRING", "settings": {"publish.table": True}}
+    project.config["topics"]["reader"] = {**reader, "sources": [{"topic": "orders", "select": "id, email"}]}
+    lake.apply(project.config)
+    project.deliver("2026-03-01.csv", "1,1,a,10", "2,1,b,20", "3,1,c,30", "4,1,d,40")
+    project.load("2026-03-02.csv", "1,1,a,11", "3,1,c,30", "4,1,d,40")
+    clock.tick(1000)
+
+    def read(table, columns):
+        return sorted(
+            map(tuple, lake.spark.read.format("delta").load(f"{lake.root}/{table}").selectExpr(*columns).collect())
+        )
+
+    periods = read("orders/history", ["id", "amount", "_valid_from", "_valid_to"])
+    project.source["select"] = HASHED
+    project.backfill()
+    assert project.read("id, length(email), gone") == [(1, 32, False), (2, 32, True), (3, 32, False), (4, 32, False)]
+    assert read("orders/history", ["id", "amount", "_valid_from", "_valid_to"]) == periods
+    assert set(read("orders/history", ["length(email)"])) == {(32,)}
+    project.run()
+    assert set(read("reader/published", ["length(email)"])) == {(32,)}
+
+    # The flagged row has its values from a dump that is gone.
+    (project.folder / "2026-03-01.csv").unlink()
+    project.source["select"] = HASHED.replace("md5", "sha1")
+    assert project.stop(Refused, confirm=True).name == "SOURCE_EXPIRED"
+    project.source["select"] = HASHED
+    project.section["value"] = "line STRING, email STRING, amount BIGINT"
+    project.backfill(confirm=True)
+    assert project.read("id, line, gone") == [(1, "1", False), (2, "1", True), (3, "1", False), (4, "1", False)]
+    project.load("2026-03-03.csv", "1,1,a,11", "3,1,c,30", "4,1,d,40", "5,1,e,50")
+    assert (5, 32) in read("reader/published", ["id", "length(email)"])

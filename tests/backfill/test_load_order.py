@@ -2,14 +2,18 @@
 
 import gzip
 import os
+from dataclasses import replace
+from types import SimpleNamespace
 
 import pytest
 
 from lakelog import Refused
 from lakelog.backfill import load_order
-from lakelog.backfill.load_order import WAITING, Arrival, match_entries, split_steps
+from lakelog.backfill.load_order import WAITING, Arrival, LoadOrder, match_entries, split_steps
+from lakelog.sources.configured import parse_source
 from lakelog.sources.files.contents import Contents
 from lakelog.sources.files.listing import list_files
+from lakelog.sources.remainder import Remainder
 from tests.backfill.project import Project
 
 pytestmark = pytest.mark.filterwarnings("ignore::lakelog.LakelogWarning")
@@ -59,6 +63,26 @@ def test_a_file_is_recognized_after_a_copy_a_rename_or_a_compression(tmp_path):
     matches = match_entries(list_files(str(tmp_path), recursive=False), entries)
     names = {name: entry.name for name, entry in matches.items()}
     assert names == {"touched.csv": "touched.csv", "other.csv": "renamed.csv", "packed.csv.gz": "packed.csv"}
+
+
+@pytest.mark.parametrize(
+    ("file_order", "steps", "retimed"),
+    [("auto", 1, []), ("arrival", 2, []), ("modified", 1, ["day2.csv"])],
+)
+def test_the_order_of_a_late_file_follows_the_option(tmp_path, file_order, steps, retimed):
+    source = parse_source({"directory": str(tmp_path), "file_order": file_order}, "source", "/")
+    entries = []
+    for time, name in enumerate(["day2.csv", "day1.csv"], start=1):
+        (tmp_path / name).write_text(name)
+        os.utime(tmp_path / name, (time, time))
+        (file,) = [file for file in source.list_files() if file.name == name]
+        entries.append(replace(Contents().build_entry(file, name), taken_ms=time))
+    # It was archived, and is put back.
+    os.utime(tmp_path / "day2.csv", (3, 3))
+
+    remainder = Remainder(files=source.list_files())
+    order = LoadOrder(SimpleNamespace(remainders=[(source, remainder)], loaded={source.identity: entries}))
+    assert (len(order.steps), order.retimed) == (steps, retimed)
 
 
 @pytest.mark.long
