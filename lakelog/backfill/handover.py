@@ -111,6 +111,9 @@ class Handover:
         winners, is_exact = self._select_lost(self._read_winners(), self._gaps, doubts_flagged=self._doubts_flagged)
         rows = self._convert(winners).filter("NOT is_excluded")
         rows = rows.join(self._read_new_rows(has_same_mapping=has_same_mapping), F.expr("key = new_key"), "left")
+        if not has_same_mapping and self._has_last_dumps():
+            # The dumps have flagged such a row again, with the values of the new mapping.
+            rows = rows.filter(~F.coalesce(is_soft() & F.col("new_is_soft"), F.lit(False)))
         rows = rows.filter(self._is_needed(compares_values=compares_values))
         with tables.translate_errors(self._old.name):
             rows = frames.checkpoint_lazily(rows, ordered=False)
@@ -128,6 +131,16 @@ class Handover:
         has_current_rows = any(item.has_all_rows for _, item in self._lost.remainders)
         is_first_switch = not self._own_ends
         return is_first_switch and find_flag(self._old) is not None and (bool(self._gaps) or has_current_rows)
+
+    def _has_last_dumps(self) -> bool:
+        """Return whether all input is dumps, and each one that is gone came before all that are left."""
+        lost = self._lost
+        if self._gaps or not all(item.has_all_rows and item.files is not None for _, item in lost.remainders):
+            return False
+        gone = {(entry.taken_ms, entry.name) for entry in (*lost.missing, *lost.overwritten)}
+        entries = [entry for listed in lost.loaded.values() for entry in listed]
+        left = {(entry.taken_ms, entry.name) for entry in entries if not (entry.reverted or entry.skipped)} - gone
+        return bool(left) and (not gone or max(gone) < min(left))
 
     def _select_lost(
         self, rows: DataFrame, gaps: Sequence[Gap], *, doubts_flagged: bool = False
