@@ -176,7 +176,7 @@ class LoadOrder:
 
     def number_files(self) -> dict[str, int]:
         """Return the step of each file, by its path."""
-        numbers = {}
+        numbers: dict[str, int] = {}
         for number, step in enumerate(self.steps):
             numbers |= {self._files[arrival.source][arrival.name].path: number for arrival in step}
         return numbers
