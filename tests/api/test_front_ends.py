@@ -166,7 +166,7 @@ def test_verbs_of_a_project(spark, tmp_path, write_file, cli, capsys, monkeypatc
     def declare(*source):
         topic = ['key = "id BIGINT"', 'value = "revision BIGINT"', 'settings = {"publish.table" = true}']
         sources = f"sources = [{{{', '.join(source)}}}]"
-        write_file("lakelog.toml", 'root = "lake"', "[topics.t]", *topic, sources, "[topics.other]", *topic)
+        write_file("lakelog.toml", 'root = "./lake"', "[topics.t]", *topic, sources, "[topics.other]", *topic)
 
     def call(verb, words="", **keywords):
         if kind == "python":
@@ -183,6 +183,7 @@ def test_verbs_of_a_project(spark, tmp_path, write_file, cli, capsys, monkeypatc
     declare('directory = "in"')
     call("apply")
     assert lake.topics() == ["t"]
+    lake.apply(topic="other")
     call("run")
     assert read_published() == {1: 1, 2: 1}
 
