@@ -30,6 +30,7 @@ if TYPE_CHECKING:
     from pyspark.sql import SparkSession
 
 ARCHIVE = Path(__file__).parent.parent / "data" / "format-1.tar.gz"
+RELEASE = ARCHIVE.with_name("release-8d7f0c85.tar.gz")
 GOING_ON = 0
 # The minimum number of steps per operation. Fewer means that the trace misses commits or directory removals.
 LEAST: dict[str, int] = {
@@ -40,6 +41,7 @@ LEAST: dict[str, int] = {
     "create": 4,
     "delete": 4,
     "upgrade": 5,
+    "upgrade_project": 7,
     "types": 6,
     "snapshot": 3,
     "truncate": 7,
@@ -68,6 +70,7 @@ GROUPS = {
     "appends": ["expected", "token", "plain", "bulk", "aside", "aside_without_token", "requeue"],
     "latest": ["merge", "rebuild", "types", "settings"],
     "topics": ["create", "delete", "repair", "upgrade"],
+    "project": ["upgrade_project"],
     "snapshots": ["snapshot", "truncate", "forward", "keep", "maintain"],
     "reverts": ["revert"],
     "dumps": ["revert_before_dump"],
@@ -126,6 +129,9 @@ def create_templates(spark: SparkSession, folder: Path, names: set[str]) -> dict
         old = Lake(spark, str(folder / "old" / "lake"), clock=lambda: NOON)
         for name in ("prices", "empty"):
             old.delete_topic(name)
+    if "release" in names:
+        unpack_lake(RELEASE, folder / "release")
+        shutil.rmtree(folder / "release" / "tables")
     return {name: str(folder / name) for name in names - {"nothing"}}
 
 

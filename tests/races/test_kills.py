@@ -26,7 +26,7 @@ def test_every_operation_is_in_a_group() -> None:
     ],
 )
 @pytest.mark.usefixtures("impatient")
-@pytest.mark.parametrize("group", ["appends", "latest", "topics"])
+@pytest.mark.parametrize("group", ["appends", "latest", "topics", "project"])
 def test_operations_killed_at_every_step(kill_and_recover, group, sample):
     """After any interruption, a retry or another write gives the same result as an uninterrupted run."""
     assert kill_and_recover(group) == []

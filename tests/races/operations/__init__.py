@@ -14,6 +14,7 @@ from tests.races.operations.reverts import equals_dump, is_reverted, revert
 from tests.races.operations.snapshots import is_kept, is_maintained, is_reinstated, is_rewound, is_truncated
 from tests.races.operations.state import ENDS, KEEP_DAYS, MORE, SETTINGS, WIDER, Operation, create, records
 from tests.races.operations.tables import goes_on_beside, is_created, is_deleted, is_repaired, is_upgraded
+from tests.races.operations.upgrades import is_project_upgraded, upgrade_project
 
 OPERATIONS = {
     operation.name: operation
@@ -56,5 +57,6 @@ OPERATIONS = {
         Operation("adopt", "unpublished", adopt, is_adopted),
         Operation("copy", "published", copy, is_copied),
         Operation("upgrade", "old", lambda lake: lake.upgrade(), is_upgraded),
+        Operation("upgrade_project", "release", upgrade_project, is_project_upgraded),
     )
 }
