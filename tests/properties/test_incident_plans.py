@@ -27,6 +27,7 @@ EFFECTS = {
     "compact": lambda before, after: after.rows == before.rows and after.compacted > before.compacted,
     "erase": lambda before, after: len(after.rows) == len(before.rows) - 1,
     "repair": lambda before, after: after.rows == before.rows and before.rows,
+    "upgrade": lambda before, after: after == before and before.rows,
 }
 
 

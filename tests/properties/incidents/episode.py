@@ -165,6 +165,9 @@ class Episode:
         find_data_file(Path(folder).absolute()).unlink()
         assert self.operator.repair()["problems"]
 
+    def upgrade(self, _, after):
+        assert self.operator.name in self.operator.upgrade()["rules"]
+
     # ---- what they share ----
 
     def _deliver(self, after):

@@ -236,6 +236,11 @@ def repair(model, random):
     yield Outcome(bronze, model.seal_loads())
 
 
+def upgrade(model, random):
+    """Mark the lake as one of format 2, and upgrade it. Nothing may change, or load again."""
+    yield Outcome(None, model)
+
+
 OPERATIONS = {
     "load": load,
     "pause": pause,
@@ -249,4 +254,5 @@ OPERATIONS = {
     "compact": compact,
     "erase": erase,
     "repair": repair,
+    "upgrade": upgrade,
 }

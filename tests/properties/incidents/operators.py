@@ -7,12 +7,17 @@ from pathlib import Path
 import pyarrow as pa
 import pytest
 from deltalake import DeltaTable, QueryBuilder, write_deltalake
+from pyspark.sql import SparkSession
 
 from lakelog import Lake, LakelogWarning
 from lakelog.errors import InvalidRequest
+from lakelog.model import soft_deletes
 from lakelog.model.hints import spell_cli
+from lakelog.model.names import TableRef
 from lakelog.model.targets import TABLE_SETTINGS
-from tests.printed import run_printed, split_command
+from lakelog.model.topic_properties import PREFIX
+from lakelog.storage import table_properties
+from tests.printed import find_commands, run_printed, split_command
 from tests.properties.incidents import options
 from tests.properties.incidents.model import find_last_values, find_winners
 from tests.properties.incidents.options import Layout
@@ -32,6 +37,18 @@ KEYWORDS = {
 def read_rows(path):
     """Read a table with delta-rs. Only its SQL applies deletion vectors."""
     return pa.table(QueryBuilder().register("t", DeltaTable(path)).execute("SELECT * FROM t").read_all()).to_pylist()
+
+
+def mark_as_format_2(topic):
+    """Make a topic and its lake ask for an upgrade. The lakes of real releases are in tests/compatibility."""
+    spark = topic.spark
+    properties = {table_properties.FORMAT: "2"}
+    table_properties.change(spark, topic.silver, properties)
+    table_properties.change(spark, TableRef.of(topic.root, "_lakelog", "runs"), properties)
+    # The setup of release 0.10.0 stored this default.
+    if topic.config.text(soft_deletes.SETTING):
+        properties[PREFIX + soft_deletes.VALUES] = soft_deletes.SOURCE
+    table_properties.change(spark, topic.bronze, properties)
 
 
 class Terminal:
@@ -186,6 +203,11 @@ class Terminal:
     def repair(self):
         return self.follow(f"lakelog repair {self.name} --confirm")
 
+    def upgrade(self):
+        mark_as_format_2(Lake(SparkSession.active(), "./lake").topic(self.name))
+        (command,) = set(find_commands(self.cli("run --all").err, "lake upgrade"))
+        return self.follow(command)
+
     def count_quarantined(self):
         return DeltaTable(self.folder / "quarantine").to_pyarrow_table()["outcome"].null_count
 
@@ -261,6 +283,10 @@ class Notebook:
     def compact(self):
         self.topic.roll()
         self.topic.clean(force=True)
+
+    def upgrade(self):
+        mark_as_format_2(self.topic)
+        return self.lake.upgrade(self.config).to_dict()
 
     def count_quarantined(self):
         return self.topic.quarantined().count()

@@ -24,12 +24,12 @@ from tests.properties.incidents.options import (
 from tests.properties.incidents.sources import EXEMPT, EXEMPT_OPTIONS, SOURCES, Source
 
 # The erasure and the revert come before the repair, the copy and the replacement, which must all remember them.
-EVERY_OPERATION = "load load archive compact recover erase pause load restore undo revert repair copy replace"
+EVERY_OPERATION = "load load archive compact recover erase pause load upgrade restore undo revert repair copy replace"
 # What CI plays. Its time is short, so the sources share the operations out. ``recover`` and ``undo`` each take as long
 # as a whole sequence, and are left to the longer ones. ``repair:silver`` names the argument.
 FIXED = {
     sources.FOLDER: "load archive idle erase replace",
-    sources.ARRIVALS: "load archive idle compact restore",
+    sources.ARRIVALS: "load archive idle compact upgrade restore",
     sources.DUMP_FOLDER: "load archive idle load revert repair:published pause",
     sources.DELTA_EVENTS: "load revert copy replace archive idle",
     sources.DELTA_ROWS: "idle load revert replace",
