@@ -23,6 +23,7 @@ EFFECTS = {
     "recover": lambda before, after: len(before.state.loaded - after.state.loaded) == 1 and after.state.loaded,
     "undo": lambda before, after: after.rows != before.rows and after.state == before.way_back,
     "replace": lambda before, after: before.state.loaded and not after.waiting and after.timeline == (after.state,),
+    "undo_replace": lambda before, after: after.state.loads[0] == before.earlier.state.loads[0] and not after.waiting,
     "copy": lambda before, after: after.rows == before.rows and after.copies > before.copies,
     "compact": lambda before, after: after.rows == before.rows and after.compacted > before.compacted,
     "erase": lambda before, after: len(after.rows) == len(before.rows) - 1,

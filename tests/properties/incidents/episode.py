@@ -28,6 +28,7 @@ class Episode:
         points: The names by which a restore accepts each state of the model's timeline.
         undo_command: What the last restore, revert or undo has printed.
         shown: The loads that have been published.
+        earlier_uuid: The id of the topic before the last replacement.
         is_replaced: The topic has been replaced, so it may have read several deliveries at once, or only their result.
     """
 
@@ -38,6 +39,7 @@ class Episode:
         self.layout = feed.layout = Layout(plan.start.options)
         self.shown = ()
         self.is_replaced = False
+        self.earlier_uuid = None
         self.model = plan.start
         self.points = []
         self.undo_command = None
@@ -134,12 +136,12 @@ class Episode:
     def replace(self, _, after, **keywords):
         self.is_replaced = True
         source = after.source
-        uuid = self.operator.topic.uuid
+        self.earlier_uuid = self.operator.topic.uuid
         if source.keeps != FILES and self.model.state.reverted and self.model.gone:
             keywords["confirm"] = True
         said = self.operator.init(self.feed.location, source.kind, replace=True, **self.feed.options, **keywords)
         self.story += [f"  {warning}" for warning in re.findall("Warning: .*", said)]
-        assert self.operator.topic.uuid != uuid
+        assert self.operator.topic.uuid != self.earlier_uuid
         if source.keeps == FILES:
             for number in self.model.state.reverted - self.model.gone:
                 assert self.feed.name(number) in said
@@ -148,6 +150,10 @@ class Episode:
                 assert self.feed.name(number) in said
         if self.model.state.reverted - after.state.reverted:
             assert "What you reverted cannot be kept out" in said
+
+    def undo_replace(self, _, after):
+        assert self.operator.undo_backfill()["set_back"] == []
+        assert self.operator.topic.uuid == self.earlier_uuid
 
     def copy(self, _, after):
         self.operator.rename(f"orders_{after.copies}")

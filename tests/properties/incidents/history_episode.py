@@ -20,9 +20,11 @@ class HistoryEpisode(Episode):
 
     Attributes:
         is_complete: False if the model cannot tell the earlier periods, such as those that a repair has given up.
+        was_complete: The same before the last replacement.
     """
 
     is_complete = True
+    was_complete = True
 
     @property
     def keeps_deliveries(self):
@@ -44,7 +46,13 @@ class HistoryEpisode(Episode):
                 self._expect_refusal()
         has_all_input = is_known and not model.gone and not model.copies
         super().replace(None, after, confirm=None if has_all_input else True)
+        self.was_complete = self.is_complete
         self.is_complete = self._knows_reloaded_periods(after)
+
+    def undo_replace(self, _, after):
+        """The earlier topic brings its periods back."""
+        super().undo_replace(None, after)
+        self.is_complete = self.was_complete
 
     def compact(self, _, after):
         """The cleaner leaves the log alone."""

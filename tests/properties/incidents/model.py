@@ -70,6 +70,7 @@ class Model:
         way_back: The state to which the undo of the last restore or revert leads.
         compacted: The deliveries that were in effect at the last compaction.
         copies: How often the topic was copied to a new name.
+        earlier: The model before the last replacement, for as long as that can be undone.
     """
 
     source: Source
@@ -85,6 +86,7 @@ class Model:
     compacted: frozenset[int] = frozenset()
     copies: int = 0
     is_paused: bool = False
+    earlier: "Model | None" = None
 
     @property
     def is_soft(self):

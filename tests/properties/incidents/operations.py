@@ -163,7 +163,18 @@ def replace_topic(model, random):
         again = [item for item in replaced.state.loads[1:] if item.numbers <= model.state.read]
         ordered = (*again, *loads, *(item for item in replaced.state.loads[1:] if item not in again))
         replaced = replaced.publish(replaced.state._replace(loads=ordered))
-    yield Outcome(None, replace(replaced, is_paused=model.is_paused).forget_past())
+    earlier = replace(model, earlier=None)
+    yield Outcome(None, replace(replaced, is_paused=model.is_paused, earlier=earlier).forget_past())
+
+
+def undo_replace(model, random):
+    """Run ``backfill --undo``. The earlier topic loads what it lacks, and the reverts, erasures and a pause stay."""
+    earlier = model.earlier
+    if earlier is None or not model.gone <= earlier.state.read:
+        return
+    state = earlier.state.revert(model.state.reverted)
+    undone = _run(replace(model, state=state, gone=model.gone | earlier.gone, compacted=earlier.compacted))
+    yield Outcome(None, replace(undone, is_paused=model.is_paused, earlier=None).forget_past())
 
 
 def list_leading_loads(model):
@@ -198,7 +209,7 @@ def copy(model, random):
 
     A pause stays with the original.
     """
-    yield Outcome(None, replace(model.seal_loads(), copies=model.copies + 1, is_paused=False))
+    yield Outcome(None, replace(model.seal_loads(), copies=model.copies + 1, is_paused=False, earlier=None))
 
 
 def compact(model, random):
@@ -250,6 +261,7 @@ OPERATIONS = {
     "recover": recover,
     "undo": undo,
     "replace": replace_topic,
+    "undo_replace": undo_replace,
     "copy": copy,
     "compact": compact,
     "erase": erase,

@@ -165,6 +165,9 @@ class Terminal:
         self.follow(f"lakelog topic delete {self.name}")
         self.name = name
 
+    def undo_backfill(self):
+        return self.follow(f"lakelog backfill {self.name} --undo")
+
     def run(self):
         self.follow("lakelog run --all")
 
@@ -250,6 +253,9 @@ class Notebook:
             section["settings"][setting] = copy.config.text(setting)
         self.lake.delete_topic(self.name)
         self.name = name
+
+    def undo_backfill(self):
+        return self.lake.backfill(self.config, topic=self.name, undo=True).to_dict()
 
     def run(self):
         self.lake.run(self.config)

@@ -25,6 +25,8 @@ from tests.properties.incidents.sources import EXEMPT, EXEMPT_OPTIONS, SOURCES, 
 
 # The erasure and the revert come before the repair, the copy and the replacement, which must all remember them.
 EVERY_OPERATION = "load load archive compact recover erase pause load upgrade restore undo revert repair copy replace"
+# The undo of the replacement must keep what has happened since.
+AFTER_REPLACEMENT = "load erase undo_replace"
 # What CI plays. Its time is short, so the sources share the operations out. ``recover`` and ``undo`` each take as long
 # as a whole sequence, and are left to the longer ones. ``repair:silver`` names the argument.
 FIXED = {
@@ -33,7 +35,7 @@ FIXED = {
     sources.DUMP_FOLDER: "load archive idle load revert repair:published pause",
     sources.DELTA_EVENTS: "load revert copy replace archive idle",
     sources.DELTA_ROWS: "idle load revert replace",
-    sources.STAGING: "load idle replace load",
+    sources.STAGING: "load idle replace load undo_replace",
     sources.TRANSFORM: "load archive idle revert",
     sources.ADOPTED: "load repair:bronze replace archive idle",
     sources.KAFKA: "load archive idle revert replace",
@@ -54,7 +56,7 @@ DEALT = {
     sources.DATABASE: {WHERE, VECTORS, PLAIN},
 }
 # The steps that may come before an operation that would otherwise do nothing, in the order of preference.
-PREPARATIONS = ("run", "load", "revert", "restore")
+PREPARATIONS = ("run", "load", "revert", "restore", "replace")
 PAIRS_PER_LEG = 9
 MAX_DRAWS = 100
 STEPS = {**OPERATIONS, "run": operations.run, "idle": operations.idle}
@@ -150,7 +152,11 @@ def shows_options(planned):
 def plan_every_operation(source, *, without=(), chosen=()):
     """Plan all operations that apply to a source. The sources take turns with the table to damage."""
     damage = DAMAGES[SOURCES.index(source) % len(DAMAGES)]
-    names = [name for name in EVERY_OPERATION.split() if (name, source) not in EXEMPT and name not in without]
+    names = [
+        name
+        for name in f"{EVERY_OPERATION} {AFTER_REPLACEMENT}".split()
+        if (name, source) not in EXEMPT and name not in without
+    ]
     return plan(source, [f"repair:{damage}" if name == "repair" else name for name in names], chosen=chosen)
 
 

@@ -49,6 +49,7 @@ EXEMPT = {
     ("revert", DATABASE): "the next comparison copies the database again",
     ("recover", DATABASE): "a restore prints no commands, because bad rows are corrected in the database",
     ("replace", DATABASE): "a run follows a change of type by itself",
+    ("undo_replace", DATABASE): "it is never replaced",
     ("copy", DATABASE): "the topic has no section of its own in lakelog.toml, so a copy would have no source",
 }
 
