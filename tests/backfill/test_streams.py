@@ -93,11 +93,12 @@ def test_expired_messages_are_kept_and_waiting_ones_beat_a_direct_append(place, 
         send((1, 10), (2, 20), (3, 30))
         source = {"kafka": "orders", "bootstrap_servers": broker.address, "decode": {"key": "json", "value": "json"}}
         project = Project(place, tmp_path / "unused", sources=[source])
-        source["select"] = "id, line, emial AS email, amount"
-        with pytest.raises(InvalidConfig, match="emial"):
+        source["select"] = "id, line, map_keys(amount) AS email, amount"
+        with pytest.raises(InvalidConfig, match="map_keys"):
             place.apply(project.config, dry_run=True)
         source["select"] = CENTS
-        assert [change.action for change in place.apply(project.config, dry_run=True)] == ["none"]
+        (planned,) = place.apply(project.config, dry_run=True).topics
+        assert (planned.action, planned.warnings) == ("none", [])
         del source["select"]
         project.run()
         correct(project, 2, 3)
