@@ -285,8 +285,10 @@ def _find_lost_change(log: TopicLog, rows: DataFrame) -> int | None:
 def _find_repeated_inserts(log: TopicLog, rows: DataFrame) -> tuple[Hazard, ...]:
     """Return a hazard for new inserts of live keys: the only trace of a TRUNCATE that the tool did not send."""
     inserts = rows.filter(f"array_contains(marks, '{INSERTED}') AND problem IS NULL AND NOT tombstone")
-    # A redelivered insert is not later. One that a bootstrap has already read is not later in time.
-    is_later = "if(top.position > 0 AND position IS NOT NULL, position > top.position, seen_at > top.seen_at)"
+    # A redelivered insert is not later. One that a bootstrap has already read is not later in time, whatever position
+    # the bootstrap's row has inherited.
+    has_positions = "top.position > 0 AND NOT top.is_loaded AND position IS NOT NULL"
+    is_later = f"if({has_positions}, position > top.position, seen_at > top.seen_at)"
     reach = Reach.FROM_HIGHEST if log.rule.header == POSITION_HEADER else Reach.ALL
     repeated = (
         read_key_histories(log, rows, inserts, reach)

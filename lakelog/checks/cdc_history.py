@@ -23,6 +23,7 @@ from lakelog.log import bronze
 from lakelog.log.origins import ORIGIN_SQL, build_remembered_sql, read_header_sql
 from lakelog.metadata.tail import LogEnd
 from lakelog.model.changes import (
+    LOADED_HEADER,
     LOGGED_HEADER,
     POSITION_HEADER,
     SEEN_HEADER,
@@ -106,7 +107,8 @@ def set_positions(rows: DataFrame, condition: str, position: str) -> DataFrame:
 
 def read_key_histories(log: TopicLog, rows: DataFrame, keys: DataFrame, reach: Reach) -> DataFrame:
     """Return the history of some keys. ``top`` is the record that ranked highest before each one, by position."""
-    record = "struct(coalesce(position, 0L) AS position, arrival, seen_at, tombstone)"
+    is_loaded = f"{read_header_sql(LOADED_HEADER)} IS NOT NULL AS is_loaded"
+    record = f"struct(coalesce(position, 0L) AS position, arrival, seen_at, tombstone, {is_loaded})"
     earlier = "PARTITION BY partition, key ORDER BY arrival ROWS BETWEEN UNBOUNDED PRECEDING AND 1 PRECEDING"
     return look_up_history(log, rows, keys, reach).withColumn("top", F.expr(f"max({record}) OVER ({earlier})"))
 
