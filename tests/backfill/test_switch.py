@@ -26,7 +26,7 @@ class Killed(BaseException):
 
 
 def repeat_with_kills(monkeypatch, call, check):
-    """Repeat a call, and kill it before each commit or move that it has not been killed at. Return their number."""
+    """Repeat a call, and kill it before each commit or move that it has not been killed at. Return their tables."""
     track_write = commit_cache.track_write
     killed = set()
 
@@ -45,7 +45,7 @@ def repeat_with_kills(monkeypatch, call, check):
         with monkeypatch.context() as patch, contextlib.suppress(Killed):
             patch.setattr(commit_cache, "track_write", kill_once)
             call()
-            return len(killed)
+            return [place[0] for place in killed]
         check()
 
 
@@ -83,7 +83,11 @@ def test_a_kill_at_each_commit_loses_nothing(project, monkeypatch, undo):
         else:
             assert list_amounts(topic.latest().collect()) == (old if topic.uuid == uuid else new)
 
-    assert repeat_with_kills(monkeypatch, lambda: project.backfill(undo=undo), check) > 10
+    killed = repeat_with_kills(monkeypatch, lambda: project.backfill(undo=undo), check)
+    assert len(killed) > 10
+    tables = {os.path.relpath(table, project.lake.root) for table in killed}
+    source = "orders__undo" if undo else "orders__backfill"
+    assert tables >= {"_lakelog/runs", "orders/bronze", "orders/published", f"{source}/bronze", f"{source}/silver"}
     assert (project.read(), project.read_version()) == (new, version + 1)
     assert sorted(os.listdir(project.lake.root)) == ["_lakelog", "orders", *([] if undo else ["orders__undo"])]
     assert project.lake.topic("orders" if undo else "orders__undo").latest(at="good").count() == 2
