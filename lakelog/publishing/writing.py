@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import functools
 import json
 import uuid
 from dataclasses import replace
@@ -115,7 +116,8 @@ def claim_unchecked(attempt: Attempt) -> None:
 def _write(attempt: Attempt, plan: Alteration) -> str:
     """Write the columns and the rows, and return the method that was used."""
     log = attempt.log
-    if plan.rewrite or _has_former_key(attempt, plan):
+    has_duplicates = functools.cache(lambda: not _find_duplicates(attempt).isEmpty())
+    if plan.rewrite or (_rewrites_duplicates(attempt, plan) and has_duplicates()):
         rewrite.rewrite(log, attempt.definition, plan, attempt.live, attempt.metadata)
         return "rewrite"
     if (changes := plans.run_with_fallback(log, lambda: read_changes(attempt))) is not None:
@@ -126,22 +128,25 @@ def _write(attempt: Attempt, plan: Alteration) -> str:
         _fill(attempt, live, _alter(attempt, plan))
         return "rewrite"
     plans.record(Plan.COMPARE_ALL)
-    stored = _delete_duplicates(attempt)
+    stored = _delete_duplicates(attempt) if has_duplicates() else attempt.stored
     changes = Changes.compute(log, rows.compare(attempt.conversion, live, stored, every_row=attempt.is_untimed))
     _merge(attempt, changes, _alter(attempt, plan))
     return "compare"
 
 
-def _has_former_key(attempt: Attempt, plan: Alteration) -> bool:
-    """Return whether to rewrite a predecessor's rows, because they repeat this topic's key.
+def _rewrites_duplicates(attempt: Attempt, plan: Alteration) -> bool:
+    """Return whether the rows are a predecessor's, which are rewritten if they repeat this topic's key.
 
     A MERGE would have to delete those in a commit of their own, and readers would miss them until the next.
     """
     is_taken_over = attempt.state.cursor is not None and attempt.state.cursor.uuid != attempt.log.uuid
-    if not is_taken_over or not alteration.can_rewrite(attempt.log, attempt.definition, plan):
-        return False
+    return is_taken_over and alteration.can_rewrite(attempt.log, attempt.definition, plan)
+
+
+def _find_duplicates(attempt: Attempt) -> DataFrame:
+    """Return the keys that several rows of the table have."""
     keys = columns.list_row_key(attempt.log)
-    return not rows.find_duplicate_keys(attempt.conversion.read(attempt.stored), keys).isEmpty()
+    return rows.find_duplicate_keys(attempt.conversion.read(attempt.stored), keys).select("key.*")
 
 
 def _alter(attempt: Attempt, plan: Alteration) -> Conversion:
@@ -181,10 +186,7 @@ def _fill(attempt: Attempt, live: DataFrame, conversion: Conversion) -> None:
 def _delete_duplicates(attempt: Attempt) -> DataFrame:
     """Delete the keys that another writer repeated, and return the other rows. Those keep their own columns."""
     conversion = attempt.conversion
-    keys = columns.list_row_key(attempt.log)
-    repeated = rows.find_duplicate_keys(conversion.read(attempt.stored), keys).select("key.*")
-    if repeated.isEmpty():
-        return attempt.stored
+    repeated = _find_duplicates(attempt)
     same_key = rows.build_same_key_sql(conversion)
     tables.merge(
         joins.hint_shuffle(repeated),
