@@ -129,3 +129,16 @@ def test_a_file_that_was_overwritten_since_its_load_keeps_the_rows_that_it_had(l
     project.deliver("nightly.csv", "2,1,b,21")
     project.backfill()
     assert project.read() == [(1, 10), (2, 21)]
+
+
+def test_a_coarser_key_is_one_commit_and_a_later_duplicate_is_removed(lake, tmp_path):
+    project = Project(lake, tmp_path / "in", key="id BIGINT, line INT", value="email STRING, amount BIGINT")
+    project.load("day1.csv", "1,1,a,10", "1,2,a,11", "2,1,b,20")
+    version = project.read_version()
+    project.section |= {"key": "id BIGINT", "value": "line INT, email STRING, amount BIGINT", "order_by": "line"}
+    project.backfill()
+    assert (project.read(), project.read_version()) == ([(1, 11), (2, 20)], version + 1)
+
+    lake.spark.sql(f"INSERT INTO {project.published} SELECT * FROM {project.published} WHERE id = 2")
+    project.topic.publish(overwrite=True)
+    assert project.read() == [(1, 11), (2, 20)]
