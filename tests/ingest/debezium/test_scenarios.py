@@ -118,7 +118,8 @@ def test_tombstone_in_a_later_batch_ranks_with_its_delete(lake, rule, size, monk
         monkeypatch.setattr("lakelog.checks.cdc_history.BROADCAST_MAX_ROWS", 0)
     topic = create_topic(lake, rule)
     messages = [json.loads(line) for line in SCENARIOS["reinsert_noschema"]["lines"]]
-    topic.append(build_records(lake.spark, [*messages[:6], build_change("c", 1, 5)]))
+    # The snapshot lacks key 1, which only its tombstone is to delete here.
+    topic.append(build_records(lake.spark, [*messages[:6], build_change("c", 1, 5)], {"snapshot.missing.keys": "keep"}))
     # Kafka's compaction has removed the delete events of keys 1 and 2.
     tombstones = [{**messages[6], "key": {"id": key}} for key in (1, 2)]
     topic.append(build_records(lake.spark, [*messages[6:], *tombstones, build_change("c", 2, 9)]))
