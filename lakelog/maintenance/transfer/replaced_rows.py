@@ -19,7 +19,6 @@ from lakelog.model.records import Types
 from lakelog.model.spark_functions import F
 from lakelog.model.text import format_count
 from lakelog.model.topic_log import TopicLog
-from lakelog.model.topic_properties import HAS_REPLACED_ROWS as HAS_REPLACED_ROWS
 from lakelog.model.warning import warn
 from lakelog.quality import quarantine
 from lakelog.quality.requeue import INVALID

@@ -124,9 +124,9 @@ class _KnownFiles:
         is_unique = any(map(str.isdigit, get_stem(base))) and base not in self._reused
         if not (is_unique and base in self._sizes):
             return False
-        # A bad file that was put aside differs from the correction that has taken its name.
-        is_put_aside = ARCHIVE.search(posixpath.dirname(file.name))
-        return bool(is_put_aside or get_codec(file.name)) or file.size in self._sizes[base]
+        # A bad file that was moved to an archive folder differs from the correction that has taken its name.
+        is_archived = ARCHIVE.search(posixpath.dirname(file.name))
+        return bool(is_archived or get_codec(file.name)) or file.size in self._sizes[base]
 
     def has_content(self, file: File) -> bool:
         """Return whether a file is a copy of a known one, compressed or not."""

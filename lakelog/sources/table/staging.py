@@ -68,8 +68,8 @@ def plan_handover(
     Args:
         commits: The table's newest commits, oldest first.
         consumed: The last version that the topic has no need to load, if that is known.
-        repeats_reverted: Some reverted input cannot be kept out. The user is told to correct the table, so it must be
-            read as it is now.
+        repeats_reverted: Some reverted input cannot be excluded. The warning advises correcting the table, so the
+            backfill must read its current version.
     """
     if not _is_staging_table(commits):
         return Handover()
