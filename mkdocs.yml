@@ -1,6 +1,8 @@
 site_name: lakelog
 site_description: Keep a Delta table current from changes that arrive late, twice or out of order.
-exclude_docs: "*.py*"
+exclude_docs: |
+  *.py*
+  *.toml
 hooks: [docs/site_hooks.py]
 theme:
   name: material

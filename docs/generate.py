@@ -12,6 +12,7 @@ import functools
 import inspect
 import re
 import textwrap
+import tomllib
 from collections import Counter
 from collections.abc import Collection, Iterable, Iterator, Sequence
 from pathlib import Path
@@ -374,10 +375,18 @@ def format_properties() -> str:
 
 
 def format_hazards() -> str:
-    """Format the table of the hazards."""
+    """Format a table for each group of hazards, with the examples in hazards.toml."""
     descriptions = read_descriptions(input_settings)
-    rows = [(f"`{name}`", descriptions[name]) for name in input_settings.ALLOWABLE_HAZARDS]
-    return format_table(("Hazard", "The input and its effect"), rows)
+    groups = tomllib.loads((DOCS / "hazards.toml").read_text(encoding="utf-8"))
+    listed = Counter(name for examples in groups.values() for name in examples)
+    declared = Counter(input_settings.ALLOWABLE_HAZARDS)
+    if differing := (listed - declared) + (declared - listed):
+        raise ValueError(f"docs/hazards.toml needs exactly one example for each hazard. Check {', '.join(differing)}.")
+    sections = []
+    for heading, examples in groups.items():
+        rows = [(f"`{name}`", descriptions[name], example) for name, example in examples.items()]
+        sections += [f"### {heading}", format_table(("Hazard", "The input and its effect", "Example"), rows)]
+    return "\n\n".join(sections)
 
 
 def format_metrics() -> str:
