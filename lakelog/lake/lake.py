@@ -118,8 +118,9 @@ class Lake(BaseLake):
                 published table. A new one has them anyway, unless ``publish.deletion.vectors`` is false.
             history: Keep every change, and publish each key's periods as a table of type 2. It stands for the
                 settings ``history.keep``, ``history.time`` and ``publish.history.table``.
-            yes: Accept what the data suggests for the key, the order, the deletes and ``sync``, where they are left
-                out. Otherwise the call raises an error that shows the suggestions.
+            yes: Accept each proposal that has no rival: the key, the order, the deletes, the formats of dates and
+                numbers, ``sync``, ``parts_by_date``, ``pattern``, ``record_path``, ``select``, ``null``, ``quote`` and
+                ``escapes``. Otherwise the call raises an error that shows the proposals.
             replace: Change what the call names, keep the topic's other choices and options, and `backfill` it.
             confirm: With ``replace``, as in `backfill`.
             lost_rows: With ``replace``, as in `backfill`.
