@@ -9,13 +9,13 @@ from __future__ import annotations
 
 from lakelog.maintenance.facts import RECENT_COMMITS, TableFacts
 from lakelog.model.durations import parse_delta_interval_ms
-from lakelog.storage.file_changes import FileChanges
+from lakelog.storage.file_changes import estimate_leftover_bytes
 
 INTERVAL_MS = 7 * 86_400_000
 RETENTION = "delta.deletedFileRetentionDuration"
-# A table is vacuumed sooner if it has written this fraction of its size since, and at least so many bytes.
-WRITTEN_FRACTION = 0.1
-MIN_WRITTEN_BYTES = 64 << 20
+# A table is vacuumed sooner if it has left old files of this fraction of its size since, and at least so many bytes.
+LEFTOVER_FRACTION = 0.1
+MIN_LEFTOVER_BYTES = 64 << 20
 
 
 def can_wait(facts: TableFacts) -> bool:
@@ -26,15 +26,12 @@ def can_wait(facts: TableFacts) -> bool:
     retention = parse_delta_interval_ms(facts.detail["properties"].get(RETENTION))
     if retention is not None and retention < INTERVAL_MS:
         return False
-    written = 0
+    leftover = 0
     for commit in facts.commits:
         if commit["operation"].startswith("VACUUM"):
             break
-        changes = FileChanges.of(commit)
-        # An append leaves no old file behind.
-        if changes.removed or commit["operation"] != "WRITE":
-            written += changes.added_bytes
+        leftover += estimate_leftover_bytes(commit)
     else:
         if len(facts.commits) == RECENT_COMMITS:
             return False
-    return written < max(MIN_WRITTEN_BYTES, WRITTEN_FRACTION * facts.size)
+    return leftover < max(MIN_LEFTOVER_BYTES, LEFTOVER_FRACTION * facts.size)

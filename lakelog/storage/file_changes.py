@@ -7,8 +7,8 @@ from typing import Any, NamedTuple
 ADDED = ("numTargetFilesAdded", "numAddedFiles", "numFiles")
 REMOVED = ("numTargetFilesRemoved", "numRemovedFiles")
 ADDED_BYTES = ("numTargetBytesAdded", "numAddedBytes", "numOutputBytes")
-# The appends of delta-rs have metrics of other names.
-UNCOUNTED_OPERATION = "WRITE"
+REMOVED_BYTES = "numRemovedBytes"
+WRITE = "WRITE"
 
 
 class FileChanges(NamedTuple):
@@ -20,14 +20,28 @@ class FileChanges(NamedTuple):
 
     @classmethod
     def of(cls, commit: Any) -> FileChanges:
-        """Read a row of the table's history. A write without these metrics counts as one small file."""
+        """Read a row of the table's history. A write without these metrics, as by delta-rs, is one small file."""
         metrics = {name: int(text) for name, text in (commit["operationMetrics"] or {}).items() if text.isdigit()}
 
         def find(names: tuple[str, ...], default: int = 0) -> int:
             return next((metrics[name] for name in names if name in metrics), default)
 
-        return cls(
-            added=find(ADDED, default=int(commit["operation"] == UNCOUNTED_OPERATION)),
-            removed=find(REMOVED),
-            added_bytes=find(ADDED_BYTES),
-        )
+        added = find(ADDED, default=int(commit["operation"] == WRITE))
+        removed = find(REMOVED)
+        added_bytes = find(ADDED_BYTES)
+        copied_rows = metrics.get("numCopiedRows", 0)
+        if commit["operation"] == WRITE and copied_rows and metrics.get(REMOVED_BYTES) == 0:
+            # A replaceWhere reports each file that gets a deletion vector as written, and its rows as copied.
+            rows = max(copied_rows, metrics.get("numOutputRows", 0))
+            return cls(added=removed + 1, removed=removed, added_bytes=added_bytes * (rows - copied_rows) // rows)
+        return cls(added, removed, added_bytes)
+
+
+def estimate_leftover_bytes(commit: Any) -> int:
+    """Estimate the size of the files that a commit leaves for VACUUM: those that it replaces, and its change files."""
+    changes = FileChanges.of(commit)
+    if commit["operation"] != WRITE:
+        return changes.added_bytes
+    if not changes.removed:
+        return 0
+    return int(commit["operationMetrics"].get(REMOVED_BYTES, changes.added_bytes))

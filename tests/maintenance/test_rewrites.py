@@ -25,6 +25,8 @@ ROWS = 4000
 FILES = 4
 COMBINING = json.dumps({"lakelog": "maintain", small_files.COMBINED: True})
 SETTINGS = {**ALL_VECTORS, "publish.table": True, "max.compaction.lag.ms": LAG_DAYS * DAY_MS}
+# The metrics of a replaceWhere that changes one row in a hundred.
+REPLACED = {"numFiles": 10, "numRemovedFiles": 1, "numCopiedRows": 990, "numOutputRows": 1000, "numOutputBytes": 10**9}
 
 
 def build_commit(version, operation="MERGE", *, predicate="[]", tag=None, **metrics):
@@ -67,6 +69,11 @@ def test_each_operation_names_its_file_metrics_differently():
     assert FileChanges.of({"operation": "VACUUM END", "operationMetrics": None}) == (0, 0, 0)
 
 
+def test_files_that_only_get_a_deletion_vector_do_not_count_as_written():
+    assert FileChanges.of(build_commit(1, "WRITE", **REPLACED, numRemovedBytes=0)) == (2, 1, 10**7)
+    assert FileChanges.of(build_commit(1, "WRITE", **REPLACED, numRemovedBytes=10**9)) == (10, 1, 10**9)
+
+
 @pytest.mark.parametrize(
     "text", ["", "[]", "{", '{"silver": 1}', '{"silver": {"other": 1}}', '{"s": {"offsets": ["1"], "counted": 1}}']
 )
@@ -87,6 +94,10 @@ def test_a_baseline_is_read_as_it_was_stored():
         ([build_commit(10, "VACUUM END"), *build_merges(0, 10, size=10**7)], "interval 30 days", True),
         ([build_commit(1, "WRITE", numFiles=9, numOutputBytes=10**9)], None, True),
         ([build_commit(1, "WRITE", numFiles=9, numRemovedFiles=9, numOutputBytes=10**9)], None, False),
+        ([build_commit(1, "WRITE", **REPLACED, numRemovedBytes=0)], None, True),
+        ([build_commit(1, "WRITE", **REPLACED, numRemovedBytes=10**9)], None, False),
+        # A first load replaces only the control rows.
+        ([build_commit(1, "WRITE", numRemovedFiles=1, numRemovedBytes=4000, numOutputBytes=10**9)], None, True),
         (build_merges(0, 1), "interval 6 days", False),
         (build_merges(0, 1), "interval 0 hours", False),
         (build_merges(0, facts.RECENT_COMMITS), None, False),
