@@ -56,7 +56,12 @@ class KeyField:
         return ENCODINGS[self.data_type.typeName()].format(self.path)
 
     def build_filter(self, ranges: Sequence[tuple[Any, Any]], *, with_null: bool = True) -> str:
-        """Build a predicate that matches the inclusive ranges and, by default, NULL: the key of the control rows."""
+        """Build a predicate that matches the inclusive ranges and, by default, NULL: the key of the control rows.
+
+        A single scattered range becomes TRUE. It would skip next to nothing, and cost two comparisons for each row.
+        """
+        if len(ranges) == 1 and is_scattered(ranges):
+            return "TRUE"
         if self.data_type.typeName() in INTEGER_SUFFIXES:
             ranges = [_round_outward(low, high) for low, high in ranges]
         conditions = [f"({self._build_bound('>=', low)} AND {self._build_bound('<=', high)})" for low, high in ranges]

@@ -50,7 +50,8 @@ def test_ranges_cover_every_value():
         (StringType(), b"a", b"b", "key >= 'a' AND key <= 'b'"),
         (StringType(), b"a'--", b"b&${x}", "key >= 'a' AND key <= 'b('"),
         (StringType(), b"a" * 32, b"a" * 32, f"key >= '{'a' * 32}' AND key <= '{'a' * 31}b'"),
-        (StringType(), "aé".encode(), "é".encode(), "key >= 'a' AND TRUE"),
+        (StringType(), "aé".encode(), "bé".encode(), "key >= 'a' AND key <= 'c'"),
+        (StringType(), "é1".encode(), "é2".encode(), "key >= '' AND TRUE"),
         (BinaryType(), b"\0", b"\1" + b"\xff" * 31, "key >= X'00' AND key <= X'02'"),
         (DateType(), -1, 19_000, "TRUE AND key <= DATE '2022-01-08'"),
         (TimestampType(), 10**15 + 1, 2**62, "key >= TIMESTAMP_LTZ '2001-09-09T01:46:40.000001+00:00' AND TRUE"),
@@ -72,3 +73,10 @@ def test_spark_finds_each_value_within_its_own_range(spark):
 def test_only_text_that_starts_with_very_different_characters_is_scattered():
     assert is_scattered([(b"00a3", b"ffe1")]) and is_scattered([(b"", b"a")])
     assert not any(map(is_scattered, ([], [(1, 10**9)], [(b"order-1", b"order-9")], [(b"0999", b"1000")])))
+
+
+def test_a_scan_compares_no_key_with_a_range_that_covers_nearly_all():
+    field = KeyField("key", StringType())
+    assert field.build_filter([(b"00a3", b"ffe1")]) == "TRUE"
+    apart = field.build_filter([(b"00", b"01"), (b"fe", b"ff")], with_null=False)
+    assert apart == "((key >= '00' AND key <= '01') OR (key >= 'fe' AND key <= 'ff'))"
