@@ -2,13 +2,13 @@
 
 from __future__ import annotations
 
-from dataclasses import dataclass, field, replace
+from dataclasses import dataclass, field
 from typing import TYPE_CHECKING, Any
 
 from lakelog.errors import Damaged
 from lakelog.latest.completeness import ScannedFile
 from lakelog.latest.fold import RankedRange
-from lakelog.latest.key_ranges import KeyField, find_ranges, is_scattered, list_key_fields
+from lakelog.latest.key_ranges import KeyField, find_ranges, list_key_fields
 from lakelog.metadata.progress import COUNTS, format_rebuild_advice
 from lakelog.model.json_values import to_json_value
 from lakelog.model.spark_functions import F
@@ -46,6 +46,7 @@ class ChangeSet:
         scanned: The files of the latest table, if the comparison read all of it.
         is_of_whole_table: Whether it did, even if the table has no rows.
         is_divided_by_key: Whether the Spark partitions of ``changes`` are known to have separate key ranges.
+        all_versioned: Whether every record is known to have a value in an ordering column.
     """
 
     changes: DataFrame
@@ -59,17 +60,12 @@ class ChangeSet:
     scanned: list[ScannedFile] = field(default_factory=list)
     is_of_whole_table: bool = False
     is_divided_by_key: bool = False
+    all_versioned: bool = False
 
     @property
     def size(self) -> int:
         """The number of changes."""
         return sum(counts[name] for counts in self.counts.values() for name in CHANGE_COUNTS)
-
-    def without_scattered_ranges(self) -> ChangeSet:
-        """Leave out the ranges that skip too little to be worth reading their column for."""
-        return replace(
-            self, key_ranges={key: ranges for key, ranges in self.key_ranges.items() if not is_scattered(ranges)}
-        )
 
     def build_key_filter(self, qualifier: str = "") -> str:
         """Build a predicate that matches the `key_ranges` and the control rows. ``qualifier`` is an alias and a dot.
@@ -142,6 +138,7 @@ def summarize_changes(log: TopicLog, ranked: RankedRange, rows: DataFrame, *, ha
         late,
         key_ranges,
         [ScannedFile(*file) for row in groups if has_files for file in row["scanned"]],
+        all_versioned=log.rule.strategy == "column" and not any(row["unversioned"] for row in metrics),
     )
 
 
@@ -246,6 +243,7 @@ def collect_metrics(log: TopicLog, ranked: RankedRange, rows: DataFrame, change:
         ties.alias("duplicates"),
         (F.count_if(F.col("invalid")) if log.rule.strategy == "header" else zero).alias("invalid_versions"),
         ignored.alias("ignored_deletes"),
+        F.expr("count_if(version IS NULL) AS unversioned"),
         buckets.alias("buckets"),
         F.min(F.when(change, F.col("old_offset"))).alias("least"),
         replaced.alias("replaced"),

@@ -155,7 +155,8 @@ def prepare_upsert(
     )
     step = MergeStep(state.next, ends, compared.counts, compared.late_after_delete)
     winners = PendingChanges(compared.changes, step, state.version, positions)
-    upsert = Upsert(log, reader, ranked, compared, state, state.after(positions, compared.counts), now)
+    after = state.after(positions, compared.counts, all_versioned=compared.all_versioned and not state.empty)
+    upsert = Upsert(log, reader, ranked, compared, state, after, now)
 
     def commit() -> int | None:
         try:
@@ -376,7 +377,7 @@ class Upsert:
             floor = round_offset_down(min(offsets if compared.least is None else [compared.least, *offsets])) or -1
             # The offsets identify the rows, so the keys serve only to skip files.
             where += (
-                f" AND {compared.without_scattered_ranges().build_key_filter()} AND offset >= {floor}L"
+                f" AND {compared.build_key_filter()} AND offset >= {floor}L"
                 f" AND (bucket = {CONTROL_BUCKET} OR ({is_new}) OR {build_offset_filter(replaced, log.partitions)})"
             )
         rows = silver.to_stored_rows(log, compared.changes, self.now)

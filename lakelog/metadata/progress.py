@@ -11,7 +11,7 @@ import hashlib
 import json
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field, replace
-from functools import cached_property
+from functools import cached_property, partial
 from typing import TYPE_CHECKING, Any
 
 from lakelog.errors import Damaged, NotFound
@@ -23,6 +23,7 @@ from lakelog.model.names import TableRef
 from lakelog.model.ordering import OrderingRule
 from lakelog.model.snapshot_id import SnapshotId
 from lakelog.model.topic_log import TopicLog
+from lakelog.storage import commit_cache
 from lakelog.storage.commits import get_commit_tag
 from lakelog.storage.reader import TableReader, open_table
 
@@ -46,6 +47,8 @@ ROLLBACK_SEARCH_LIMIT = 50
 # The commit metadata key, and the maximum length in characters. Larger progress is stored only in the control rows.
 METADATA_KEY = "lakelog.progress"
 MAX_METADATA_LENGTH = 32_768
+# The field of a control row with the offset from which each merged record has a value in an ordering column.
+VERSIONED_FROM = "versioned_from"
 # `PartitionProgress.digest` of the target row of a MERGE.
 ROW_DIGEST_SQL = "sha2(concat_ws(' ', t.offset, t.epoch, t.control), 256)"
 
@@ -136,17 +139,32 @@ class Progress:
             }
         )
 
-    def after(self, ends: Mapping[int, LogPosition], counts: Mapping[int, Mapping[str, int]]) -> Progress:
-        """Return the progress after merging up to ``ends``. Partitions that do not advance are unchanged."""
+    def after(
+        self, ends: Mapping[int, LogPosition], counts: Mapping[int, Mapping[str, int]], *, all_versioned: bool = False
+    ) -> Progress:
+        """Return the progress after merging up to ``ends``. Partitions that do not advance are unchanged.
+
+        ``all_versioned`` says that each of the merged records has a value in an ordering column.
+        """
         marks = dict(self.marks)
         for index, position in ends.items():
             if position.end > self.next[index]:
-                before = self.controls[index]["counts"]
+                control = dict(self.controls[index])
+                if all_versioned:
+                    control.setdefault(VERSIONED_FROM, self.next[index])
+                else:
+                    control.pop(VERSIONED_FROM, None)
                 added = counts.get(index, {})
-                marks[index] = _build_partition_progress(
-                    position, self.controls[index], {n: before.get(n, 0) + added.get(n, 0) for n in COUNTS}
-                )
+                totals = {name: control["counts"].get(name, 0) + added.get(name, 0) for name in COUNTS}
+                marks[index] = _build_partition_progress(position, control, totals)
         return Progress(marks)
+
+    def is_versioned_from(self, offsets: Sequence[int]) -> bool:
+        """Return whether each record that was merged from these offsets on is known to have an ordering value."""
+        for index, control in self.controls.items():
+            if offsets[index] < control.get(VERSIONED_FROM, self.next[index]):
+                return False
+        return True
 
     def with_restore_id(self, identity: str, **fields: int) -> Progress:
         """Tag the progress with a restore ID, which fences every merge that read the previous progress."""
@@ -274,12 +292,18 @@ def read_progress(
     version = int(newest["version"])
     if recorded is not None and not from_rows:
         return validate_progress(log, recorded)
-    commits = silver.history(ROLLBACK_SEARCH_LIMIT) if recorded is None else []
-    state = parse_control_rows(log.silver, collect_control_rows(silver.at_version(version)), version)
+    read = partial(_read_from_rows, silver, version, is_merge=recorded is not None, passing_over=passing_over)
+    if from_rows or passing_over:
+        return validate_progress(log, read())
+    return validate_progress(log, commit_cache.recall_in_run(log.silver, version, "progress", read))
+
+
+def _read_from_rows(silver: TableReader, version: int, *, is_merge: bool, passing_over: Sequence[int]) -> Progress:
+    """Read a version's control rows. Unless a merge made that version, the history says how they came about."""
+    commits = [] if is_merge else silver.history(ROLLBACK_SEARCH_LIMIT)
+    state = parse_control_rows(silver.ref, collect_control_rows(silver.at_version(version)), version)
     external = _was_rolled_back([commit for commit in commits if commit["version"] not in passing_over], state.marks)
-    return validate_progress(
-        log, replace(state, external=external, has_open_restore=external or _was_rewritten(commits))
-    )
+    return replace(state, external=external, has_open_restore=external or _was_rewritten(commits))
 
 
 def open_silver(log: TopicLog) -> TableReader:

@@ -1,34 +1,29 @@
 """Prove that each unpublished change has a higher version than its published row, and so differs from it.
 
 A publish skips a row whose values are equal, so that a resend does not reach the change data feed. With deletion
-vectors, that test makes Delta read and shuffle every column of the table once more. The proof costs far less.
+vectors, that test makes Delta read and shuffle every column of the table once more. The proof needs only the
+merge progress.
 """
 
 from __future__ import annotations
 
 from collections.abc import Sequence
 
-from lakelog.latest.ordering_sql import build_from_offsets_sql
-from lakelog.log import bronze
 from lakelog.metadata.progress import parse_commit_progress
-from lakelog.model.records import build_lookup
-from lakelog.model.spark_functions import F
 from lakelog.publishing import columns
 from lakelog.publishing.attempt import Attempt
-from lakelog.storage import tables
-from lakelog.storage.statement import plan_once
 
 
 def have_all_risen(attempt: Attempt, since: Sequence[int]) -> bool:
     """Return whether the merges from these offsets on raised a published ordering column in every row that they wrote.
 
-    Cost: at most one Spark job, which reads the ordering columns of those records.
+    Records without a version replace each other by offset. After a delete without one, the same row can return.
     """
     before = None if attempt.pending.base is None else parse_commit_progress(attempt.pending.base)
     if before is None or not _publishes_version(attempt):
         return False
     has_ties = attempt.pending.merged.totals()["duplicates"] != before.totals()["duplicates"]
-    return not has_ties and _are_all_versioned(attempt, since)
+    return not has_ties and attempt.pending.merged.is_versioned_from(since)
 
 
 def _publishes_version(attempt: Attempt) -> bool:
@@ -40,15 +35,3 @@ def _publishes_version(attempt: Attempt) -> bool:
     pairs = [(field, conversion.find(field)) for field in conversion.values if field.name in log.rule.columns]
     is_exact = all(stored is not None and stored.dataType == field.dataType for field, stored in pairs)
     return is_exact and len(pairs) == len(log.rule.columns)
-
-
-def _are_all_versioned(attempt: Attempt, since: Sequence[int]) -> bool:
-    """Return whether the log still has each of the records, and each has a version.
-
-    Records without one replace each other by offset. After a delete without one, the same row can return.
-    """
-    log = attempt.log
-    is_merged = F.col("offset") < build_lookup(attempt.pending.cursor.offsets, F.col("partition"))
-    with tables.translate_errors(log.table), plan_once(log.spark):
-        records = bronze.read_records(log).filter(build_from_offsets_sql(dict(enumerate(since))))
-        return records.filter(is_merged & log.rule.version().isNotNull()).count() == attempt.records

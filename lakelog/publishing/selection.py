@@ -28,8 +28,6 @@ if TYPE_CHECKING:
 
 # In a history table of up to this many rows, the periods of a few keys need no adaptive execution.
 MAX_UNPLANNED_PERIODS = 20_000_000
-# Up to this many times a small table, comparing all values costs less than the job of `new_versions`.
-PROOF_FACTOR = 4
 
 
 def read_changes(attempt: Attempt) -> Changes | None:
@@ -80,7 +78,7 @@ def _read_merged(attempt: Attempt, since: Sequence[int]) -> Changes | None:
     changes = Changes.compute(log, merged.coalesce(1) if attempt.is_small else merged, attempt.records)
     if rows.has_shared_keys(log, version, since, changes):
         return None
-    if attempt.writes_vectors and attempt.table_bytes > PROOF_FACTOR * limits.SMALL_TABLE_BYTES and changes.count:
+    if attempt.writes_vectors:
         return replace(changes, all_differ=new_versions.have_all_risen(attempt, since))
     if not may_repeat:
         return changes

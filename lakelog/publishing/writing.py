@@ -213,7 +213,7 @@ def _run_merge(attempt: Attempt, changes: Changes, conversion: Conversion) -> No
     update = f" WHEN MATCHED{differs} THEN UPDATE SET {assignments}"
     key_sql = conversion.list_key_sql("t.")
     conditions = [rows.build_same_key_sql(conversion, has_null=changes.has_null)]
-    is_few = changes.can_broadcast and changes.count <= limits.SMALL_MERGE_RECORDS
+    is_few = changes.can_broadcast and changes.count <= limits.SINGLE_TASK_MAX_RECORDS
     in_one_task = is_few and attempt.table_bytes <= ONE_TASK_FACTOR * limits.SMALL_TABLE_BYTES
     conf = conversion.merge_conf | attempt.merge_conf | attempt.layout.build_merge_conf(attempt.table_rows)
     # Literals make Spark compile new code, which costs more than reading the keys of a small table.

@@ -2,7 +2,9 @@
 
 import pytest
 
+from lakelog.metadata.progress import LogPosition, Progress
 from lakelog.model.config import ALL_VECTORS
+from lakelog.model.ordering import OrderingRule
 from lakelog.storage import tables
 from tests.publishing.tables import read_feed, read_published
 from tests.table_sizes import set_table_size
@@ -10,6 +12,18 @@ from tests.table_sizes import set_table_size
 
 def build_row(key, rev, note="a", *, tombstone=False):
     return {"key": {"id": key}, "value": {"rev": rev, "note": note}, "tombstone": tombstone}
+
+
+def test_the_progress_knows_from_which_offset_all_records_have_a_version():
+    def list_ends(*ends):
+        return {index: LogPosition(end, 0, None) for index, end in enumerate(ends)}
+
+    rule = OrderingRule("column", columns=("rev",))
+    loaded = Progress.start(list_ends(5, 5), {}, rule=rule, uuid="u", generation=0)
+    risen = loaded.after(list_ends(7, 5), {}, all_versioned=True).after(list_ends(9, 5), {}, all_versioned=True)
+    assert [risen.is_versioned_from(since) for since in ([5, 5], [7, 5], [4, 5], [5, 4])] == [True, True, False, False]
+    again = risen.after(list_ends(10, 5), {}).after(list_ends(12, 6), {}, all_versioned=True)
+    assert [again.is_versioned_from(since) for since in ([10, 5], [9, 5])] == [True, False]
 
 
 @pytest.mark.long
@@ -38,4 +52,9 @@ def test_only_rising_versions_skip_the_comparison_of_values(lake, monkeypatch):
     }
     for rev, (name, rows) in enumerate(resends.items(), 3):
         assert publish(build_row(1, rev), *rows) == ([1], True), name
-    assert read_published(topic) == [(1, 5, "a"), (2, 1, "a"), (3, None, "a")]
+    assert publish(build_row(1, 6)) == ([1], False)
+    # The delete and the resend are in different merges of one publish.
+    topic.append([build_row(2, None, tombstone=True)])
+    topic.merge()
+    assert publish(build_row(1, 7), build_row(2, 1)) == ([1], True)
+    assert read_published(topic) == [(1, 7, "a"), (2, 1, "a"), (3, None, "a")]
