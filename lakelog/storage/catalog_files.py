@@ -46,12 +46,23 @@ def forget() -> None:
 
 def locate(spark: SparkSession | None, table: TableRef) -> TableRef:
     """Return a reference to a catalog table's files, or the given one if they must not be read. Runs no Spark job."""
+    return _find(spark, table) or table
+
+
+def is_unlisted(spark: SparkSession | None, table: TableRef) -> bool:
+    """Return whether the catalog is known to lack a table. A read would take far longer to fail."""
+    return _find(spark, table) is None
+
+
+def _find(spark: SparkSession | None, table: TableRef) -> TableRef | None:
     found = _found.get()
     if found is None or table.path is not None or os.environ.get(READER_VARIABLE) == "spark":
         return table
-    if table not in found and spark is not None and (files := _look_up(spark, table)) is not None:
+    if table in found or spark is None:
+        return found.get(table, table)
+    if (files := _look_up(spark, table)) is not None:
         found[table] = files
-    return found.get(table, table)
+    return files
 
 
 def _look_up(spark: SparkSession, table: TableRef) -> TableRef | None:
@@ -68,9 +79,9 @@ def _look_up(spark: SparkSession, table: TableRef) -> TableRef | None:
         rows = spark.sql(f"SHOW TABLE EXTENDED IN {quote_identifier(schema)} LIKE {quote_literal(name)}").collect()
     except Exception:
         # The read through the catalog reports what is wrong.
-        return None
+        return table
     for description in (row["information"] for row in rows if row["tableName"] == name and not row["isTemporary"]):
         locations = LOCATION.findall(description)
         is_delta = "\nprovider: delta\n" in description.lower()
         return TableRef(path=locations[0]) if is_delta and len(locations) == 1 else table
-    return None
+    return table if rows else None

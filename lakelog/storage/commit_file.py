@@ -16,7 +16,7 @@ from dataclasses import dataclass
 from typing import TYPE_CHECKING, Any
 
 from lakelog.model.names import TableRef
-from lakelog.storage.catalog_files import locate
+from lakelog.storage.catalog_files import is_unlisted, locate
 from lakelog.storage.commit_names import COMMIT_NAME, LOG, name_commit, parse_version
 from lakelog.storage.deltars import mirror
 from lakelog.storage.deltars.stores import READER_VARIABLE
@@ -177,7 +177,7 @@ def read_latest_commit(spark: SparkSession | None, table: TableRef) -> Row | Non
 def is_absent(spark: SparkSession | None, table: TableRef) -> bool:
     """Return whether a table certainly does not exist. An unreadable path does not count."""
     if table.path is None:
-        return False
+        return is_unlisted(spark, table)
     path = resolve_local_path(spark, table.path)
     if path is None:
         listed = _find_mirror(spark, table, mirror.ANY_VERSION)

@@ -23,6 +23,7 @@ from lakelog.storage.location import is_connect_session
 from lakelog.storage.operation_conf import COMMIT_SETTINGS, ENFORCE_RETENTION
 from lakelog.storage.session_state import get_state, get_user_session
 from lakelog.storage.workarounds import classic_clone, conf_requests
+from lakelog.storage.workarounds.call_sites import skip_call_sites
 from lakelog.storage.workarounds.conf_requests import is_connection_error
 from lakelog.storage.workarounds.connect_clone import ClonePool
 from lakelog.storage.workarounds.error_causes import show_causes
@@ -81,6 +82,7 @@ def resolve(spark: SparkSession) -> SparkSession:
     if scope is None:
         return user
     if user not in scope.clones:
+        skip_call_sites(when=is_in_scope)
         scope.clones[user] = _borrow(user, scope.cleanup)
         if is_connect_session(user):
             show_causes(scope.clones[user], when=is_in_scope)

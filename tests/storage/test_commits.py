@@ -94,6 +94,19 @@ def lake_with_readable_files(request, lake):
 
 @pytest.mark.long
 @pytest.mark.classic("reads a catalog table's files")
+def test_only_a_table_that_the_catalog_lacks_is_absent(spark, monkeypatch):
+    monkeypatch.delenv(catalog_files.READER_VARIABLE, raising=False)
+    with create_schema(spark) as schema, catalog_files.reading_files():
+        table = TableRef(name=(schema, "t"))
+        assert commit_file.is_absent(spark, table)
+        spark.sql(f"CREATE TABLE {schema}.t (id INT) USING delta")
+        spark.sql(f"CREATE VIEW {schema}.v AS SELECT 1 AS id")
+        for name in ((schema, "t"), (schema, "T"), (schema, "v"), ("no_such_schema", "t")):
+            assert not commit_file.is_absent(spark, TableRef(name=name)), name
+
+
+@pytest.mark.long
+@pytest.mark.classic("reads a catalog table's files")
 def test_rejection_is_confirmed_without_cached_state(lake_with_readable_files, monkeypatch):
     """A mounted file system can show a stale directory listing."""
     lake = lake_with_readable_files
