@@ -192,7 +192,7 @@ def main() -> None:
             scattered=options.scattered,
             has_uuid_keys=options.uuid_keys,
         )
-        sides = options.sides.split(",") if options.sides else list(weeks.SIDES)
+        sides = options.sides.split(",") if options.sides else weeks.USUAL_SIDES
         has_vectors = None if options.defaults else not options.no_deletion_vectors
         with ProcessPoolExecutor(1, multiprocessing.get_context("spawn")) as pool:
             pool.submit(

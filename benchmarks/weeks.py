@@ -70,6 +70,13 @@ class MaintainedAutoCdc(UnmaintainedAutoCdc):
             self.vacuumed_at = self.clock()
 
 
+class AutoCdcWithVectors(MaintainedAutoCdc):
+    """The same with deletion vectors, also where the other sides have their defaults."""
+
+    def __init__(self, spark, schema: str, *, has_vectors: bool | None, clock: Clock) -> None:
+        super().__init__(spark, schema, has_vectors=True, clock=clock)
+
+
 class ScheduledLakelog(Lakelog):
     """A topic from ``init``, whose runs clean and maintain it when they see fit."""
 
@@ -90,8 +97,10 @@ class ScheduledLakelog(Lakelog):
 SIDES: dict[str, Callable[..., Side]] = {
     PEER: MaintainedAutoCdc,
     "unmaintained": UnmaintainedAutoCdc,
+    "vectors": AutoCdcWithVectors,
     "lakelog": ScheduledLakelog,
 }
+USUAL_SIDES = (PEER, "unmaintained", "lakelog")
 
 
 @contextlib.contextmanager
@@ -198,6 +207,23 @@ def show_lives(title: str, lives: Sequence[Life]) -> None:
         print(f"{what}: {young:.2f} CPU s from the second run on, {old:.2f} at the end, ratio {old / young:.2f}")
 
 
+def show_weeks(lives: Sequence[Life], runs_a_week: int) -> None:
+    """Print each side's median week. Every whole week includes the weekly maintenance once."""
+    weeks: dict[str, list[Cost]] = defaultdict(list)
+    for life in lives:
+        for name, costs in sorted(life.costs.items()):
+            for start in range(0, len(costs) - runs_a_week + 1, runs_a_week):
+                weeks[name].append(sum(map(Counter, costs[start : start + runs_a_week]), Counter()))
+    base = compute_medians(weeks[PEER])["cpu_s"] if PEER in weeks else None
+    lines = []
+    for name, sums in weeks.items():
+        median = compute_medians(sums)
+        remark = "CPU s by week: " + " ".join(f"{week['cpu_s']:.0f}" for week in sums)
+        lines.append(Line(name, median["cpu_s"], median["wall_s"], base, median["written_mb"], remark))
+    if lines:
+        show("The median week", lines)
+
+
 def format_steps(seconds: Mapping[str, float]) -> str:
     """List the steps that took any time."""
     return ", ".join(f"{name} {cpu:.1f} s" for name, cpu in seconds.items() if cpu >= 0.05)
@@ -223,6 +249,7 @@ def main(workload: Workload, names: Sequence[str], repeats: int, *, has_vectors:
             f"Sums of {workload.runs} runs in {workload.days} days, without the first load of {workload.keys:,} keys"
         )
         show_lives(f"{title}, median of {repeats}", lives)
+        show_weeks(lives, 7 * workload.runs_a_day)
         differences = sum(life.count_differences() for life in lives)
         spark.stop()
     if differences:
