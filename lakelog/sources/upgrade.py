@@ -51,9 +51,12 @@ def forget_guess(context: TopicContext, source: Source) -> Iterator[str]:
             " delete stops the load, until you choose delete or ignore."
         )
     elif source.removed_rows is None or guesses.is_guess(source, context.properties):
+        otherwise = "the load stops, until you choose delete or ignore"
+        if source.marks_deletes:
+            otherwise = "the keys stay, unless you choose delete"
         yield (
             f"removed_rows of {source}: delete -> undecided. A removal of rows deletes their keys only if the table's"
-            " history shows an UPDATE or a MERGE. Otherwise the load stops, until you choose delete or ignore."
+            f" history shows an UPDATE or a MERGE. Otherwise {otherwise}."
         )
 
 
