@@ -26,7 +26,7 @@ variables:
     description: "The lake: a catalog schema, or a path such as /Volumes/main/lakelog/lake"
     default: main.lakelog
   topic:
-    description: The default topic of the pause, resume, restore and revert jobs
+    description: The default topic of the pause, resume, accept, restore and revert jobs
     default: orders
   config:
     description: The lakelog.toml that declares the topics and sources for the apply and run jobs

@@ -73,6 +73,12 @@ targets:
             - task_key: resume
               job_cluster_key: lakelog
               libraries: *libraries
+        accept:
+          job_clusters: *clusters
+          tasks:
+            - task_key: accept
+              job_cluster_key: lakelog
+              libraries: *libraries
         restore:
           job_clusters: *clusters
           tasks:

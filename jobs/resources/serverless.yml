@@ -56,6 +56,11 @@ targets:
           tasks:
             - task_key: resume
               environment_key: lakelog
+        accept:
+          environments: *environments
+          tasks:
+            - task_key: accept
+              environment_key: lakelog
         restore:
           environments: *environments
           tasks:

@@ -25,11 +25,13 @@ def referred(text: str, given: dict[str, str]) -> str:
 @pytest.mark.parametrize("target", TARGETS)
 def test_bundle_parameters_parse(target: str) -> None:
     jobs = bundle(target)
-    assert RECIPES | {"pause", "resume"} <= set(jobs)
+    assert RECIPES | {"pause", "resume", "accept"} <= set(jobs)
     for name, job in jobs.items():
         values = {parameter["name"]: parameter["default"] for parameter in job["parameters"]} | (
             {"to": "friday", "load": "bad.csv"} if name in ("restore", "revert") else {}
         )
+        if name == "accept":
+            values["id"] = "missing_columns:3fa9c1d27b"
         check_root(values["root"])
         for task in job["tasks"]:
             if "condition_task" in task:
@@ -44,7 +46,7 @@ def test_bundle_parameters_parse(target: str) -> None:
             texts = [referred(text, values) for text in wheel["parameters"]]
             assert not any("{{" in text or "${" in text for text in texts)
             call = parse(texts)
-            assert call.verb == {"continuous": "run"}.get(name, name) and takes_all(call)
+            assert call.verb == {"continuous": "run", "accept": "resume"}.get(name, name) and takes_all(call)
 
 
 @pytest.mark.parametrize("target", TARGETS)
@@ -64,7 +66,7 @@ def test_bundle_concurrency_timeouts_and_alerts(target: str) -> None:
             assert "--dry-run" in job["tasks"][0]["python_wheel_task"]["parameters"]
             assert job["tasks"][2]["depends_on"] == [{"task_key": "confirmed", "outcome": "true"}]
             assert job["email_notifications"]["on_start"] == [ALERT]
-        elif name in ("apply", "doctor", "pause", "resume"):
+        elif name in ("apply", "doctor", "pause", "resume", "accept"):
             assert not {"schedule", "trigger", "continuous"} & set(job)
         else:
             assert job["schedule"].get("pause_status") == ("PAUSED" if name == "run" else None)

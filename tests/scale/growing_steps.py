@@ -35,7 +35,7 @@ GROWING_STEPS = {
     "late_partial_update": GrowingStep(
         "A partial update that arrives late",
         ("read",),
-        "The warning needs all records of its key, and the log has no file statistics for keys.",
+        "The check needs all records of its key, and the log has no file statistics for keys.",
     ),
     "revived_key": GrowingStep(
         "A record that follows a delete without a version",
