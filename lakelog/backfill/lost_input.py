@@ -23,7 +23,7 @@ from lakelog.log.loads import Appends
 from lakelog.metadata import skipped_input
 from lakelog.metadata.tail import LogEnd
 from lakelog.model.hints import name_option, spell_command, spell_option
-from lakelog.model.loads import SHORT_ID_LENGTH
+from lakelog.model.loads import SHORT_ID_LENGTH, Load
 from lakelog.model.topic_properties import TABLE_STARTS
 from lakelog.sources.files.remainder import list_missing, list_overwritten
 from lakelog.sources.protocol import normalize_location
@@ -36,6 +36,14 @@ if TYPE_CHECKING:
 
 # The number of files that a message names.
 MAX_NAMES = 20
+
+
+class TracedAppends(Appends):
+    """Appends among which a Delta table's loads keep their source after maintenance has trimmed the ledger."""
+
+    def list_loads(self) -> list[Load]:
+        """Describe the loads that appended records, newest first."""
+        return sourced_offsets.trace_trimmed(super().list_loads())
 
 
 class LostInput:
@@ -52,7 +60,7 @@ class LostInput:
         self._topic = topic
         self.context = context
         self.end = end
-        self.appends = Appends(context.log, end.version)
+        self.appends = TracedAppends(context.log, end.version)
         self.is_mirror = any(tail.state.mirror for tail in end.tails.values())
         remainders = [(source, source.find_remainder(topic)) for source in sources]
         self.present = [file for _, remainder in remainders for file in remainder.files or ()]
@@ -108,7 +116,7 @@ class LostInput:
             return []
         spans = list_file_spans(self.appends, {(entry.name, entry.content) for entry in self.missing})
         loads = self.appends.list_loads()
-        # Maintenance trims a stream's old ledger entries. Its loads before the oldest entry look like direct appends.
+        # Maintenance trims Kafka's old ledger entries. Its loads before the oldest entry look like direct appends.
         streamed = [index for index, load in enumerate(loads) if load.source in readers]
         later = loads[: streamed[-1]] if streamed else []
         if copied_starts := self._find_copied_starts(readers):

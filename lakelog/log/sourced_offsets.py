@@ -1,15 +1,19 @@
 """Tell the offsets that a source has filled from those of direct appends, also after a copy or a truncation. No I/O.
 
 A ledger entry has the offsets of its load, and outlasts the load's batch row. A copy has one batch row for all its
-records and no offsets in its ledger, so that row lists the ranges that came from sources.
+records and no offsets in its ledger, so that row lists the ranges that came from sources. Maintenance trims the old
+entries of a Delta table, whose loads are then known by the versions that they name.
 """
 
 from __future__ import annotations
 
-from collections.abc import Iterable
+from collections.abc import Iterable, Sequence
+from dataclasses import replace
 
 from lakelog.log.loads import Appends
 from lakelog.log.stored_rows import Span
+from lakelog.model.loads import Load
+from lakelog.model.names import parse_table_version
 
 # The field of a copy's batch row. Without it, any of the records may be a direct append.
 SOURCED = "sourced"
@@ -21,6 +25,8 @@ def list_sourced(appends: Appends, partition: int) -> list[Span]:
     for row in appends.rows:
         if row.partition == partition:
             spans += [Span(*span) for span in row.content.get(SOURCED, ())]
+            if _find_table([str(part.file) for part in row.file_ranges]):
+                spans.append(Span(row.first, row.end))
     joined: list[Span] = []
     for span in sorted(spans):
         if joined and span.first <= joined[-1].end:
@@ -28,6 +34,26 @@ def list_sourced(appends: Appends, partition: int) -> list[Span]:
         else:
             joined.append(span)
     return joined
+
+
+def trace_trimmed(loads: Sequence[Load]) -> list[Load]:
+    """Give the loads of a Delta table their source again. Without a ledger entry, they look like direct appends."""
+    sources = {table: load.source for load in loads if load.source and (table := _find_table(load.files))}
+    # A table that has moved, as with its checkout, is the same source under another path.
+    only = next(iter(sources.values())) if len(set(sources.values())) == 1 else None
+    traced = []
+    for load in loads:
+        if load.source is None and (table := _find_table(load.files)):
+            load = replace(load, source=sources.get(table, only))
+        traced.append(load)
+    return traced
+
+
+def _find_table(files: Sequence[str]) -> str | None:
+    """Return the Delta table whose versions a load lists as its files, if it does."""
+    if not files or parse_table_version(files[0]) is None:
+        return None
+    return files[0].rpartition("@v")[0]
 
 
 def subtract(whole: Span, parts: Iterable[Span]) -> list[Span]:

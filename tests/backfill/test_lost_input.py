@@ -6,12 +6,16 @@ from types import SimpleNamespace
 import pytest
 
 from lakelog import Refused
+from lakelog.api.binding.access import get_context
 from lakelog.backfill.lost_rows import Gap, list_copied_appends, list_untraced
+from lakelog.log.sourced_offsets import list_sourced, trace_trimmed
 from lakelog.log.stored_rows import Span
-from lakelog.model.loads import BatchRow
+from lakelog.maintenance import ledger_trimming
+from lakelog.model.loads import BatchRow, Load
 from lakelog.sources import loaded_with
 from lakelog.sources.configured import parse_source
 from tests.backfill.project import Project
+from tests.compaction.topics import DAY
 
 pytestmark = pytest.mark.filterwarnings("ignore::lakelog.LakelogWarning")
 
@@ -68,6 +72,45 @@ def test_offsets_are_traced_to_their_sources_after_a_copy_or_a_truncation():
 
     truncated = build_appends([(9, 12, {})], [(0, 4), (0, 4), (5, 9), (9, 12)])
     assert list_untraced({0: 12}, truncated) == [Gap(0, 4, 5)]
+
+
+def test_the_loads_of_a_table_keep_their_source_without_a_ledger_entry():
+    def trace(*loads):
+        listed = [Load("id", None, source, files, None, None, 1, {}) for source, files in loads]
+        return [load.source for load in trace_trimmed(listed)]
+
+    kept = ("table a", ["/a@v9"])
+    direct = [(None, []), (None, ["/a.csv"])]
+    assert trace(kept, (None, ["/a@v1"]), (None, ["/moved/a@v0"]), *direct) == ["table a"] * 3 + [None] * 2
+    assert trace(kept, ("table b", ["/b@v3"]), (None, ["/b@v1", "/b@v2"])) == ["table a", "table b", "table b"]
+
+    trimmed = build_appends([(0, 2, {"files": [["/a@v0", 2]]}), (2, 3, {}), (3, 4, {})], [(3, 4)])
+    assert list_sourced(trimmed, 0) == [Span(0, 2), Span(3, 4)]
+
+
+@pytest.mark.long
+def test_a_row_that_the_table_has_deleted_goes_after_the_ledger_was_trimmed(lake, clock, tmp_path, monkeypatch):
+    monkeypatch.setattr(ledger_trimming, "MIN_ENTRIES", 1)
+    table = str(tmp_path / "current")
+
+    def add(*keys):
+        rows = [(key, 1, "a", key * 10) for key in keys]
+        frame = lake.spark.createDataFrame(rows, "id BIGINT, line INT, email STRING, amount BIGINT")
+        frame.coalesce(1).write.format("delta").mode("append").save(table)
+
+    add(1, 2)
+    project = Project(lake, tmp_path / "unused", sources=[{"table": table, "removed_rows": "delete"}])
+    project.run()
+    project.topic.append([{"id": 2, "line": 1, "email": "x", "amount": 22}])
+    add(3)
+    project.run()
+    clock.tick(40 * DAY)
+    assert ledger_trimming.trim_ledger(get_context(project.topic).log, now=clock()) == 1
+    lake.spark.sql(f"DELETE FROM delta.`{table}` WHERE id = 1")
+
+    result = project.backfill()
+    assert project.read() == [(2, 22), (3, 30)]
+    assert (result.kept, result.missing_files) == (1, [])
 
 
 @pytest.mark.long
