@@ -102,6 +102,9 @@ REMOVED_FILES = "removed_files"
 #: A restore removed input that its source still has, so the next run would publish it again. This stops under any
 #: policy.
 RESTORED_INPUT = "restored_input"
+#: A source has the mapping or the transform that a backfill, its undo or a new hash has replaced, as in an outdated
+#: checkout, so it may publish clear values again. This stops under any policy.
+REPLACED_MAPPING = "replaced_mapping"
 FILE_HAZARDS = (
     REORDERED_FILES,
     LATE_FILE,
@@ -114,6 +117,7 @@ FILE_HAZARDS = (
     UNREAD_FOLDER,
     REMOVED_FILES,
     RESTORED_INPUT,
+    REPLACED_MAPPING,
 )
 
 # Hazards of the changes to a key.

@@ -10,7 +10,6 @@ from lakelog.api.operations.topics.declarations import describe_planned_log
 from lakelog.errors import LakelogError, TopicNotFound
 from lakelog.model.declarations import BACKFILL, CREATE, INVALID, NONE, TopicChange
 from lakelog.model.hints import backfill_hint
-from lakelog.model.retry import retry_on_conflict
 from lakelog.model.text import hints_for_topic
 from lakelog.project.differences import require_upstream
 from lakelog.project.settings import Settings
@@ -37,23 +36,6 @@ def note_stale_rows(lake: LakeContext, settings: Settings, change: TopicChange) 
     advice = f"Rows that are already loaded stay as they are. Only {backfill_hint(change.topic)} changes them."
     warnings = change.warnings if change.backfill else [*change.warnings, advice]
     return replace(change, backfill=[*change.backfill, *stale], warnings=warnings)
-
-
-def allow_declared_mappings(lake: LakeContext, settings: Settings, name: str) -> None:
-    """Let a topic's sources load as they are declared, even if a backfill or its undo has replaced that mapping."""
-    if not settings.sources.get(name):
-        return
-    topic = lake.open_registered(name)
-    sources = keep_identities(topic, settings.sources[name])
-
-    def store() -> None:
-        topic.refresh()
-        if changes := loaded_with.allow_replaced(topic, sources):
-            topic.prepare_write()
-            table_properties.change(topic.spark, topic.bronze, changes)
-            topic.refresh()
-
-    retry_on_conflict(topic.bronze, store)
 
 
 def complete_plan(lake: LakeContext, settings: Settings, changes: Sequence[TopicChange]) -> list[TopicChange]:
@@ -87,6 +69,8 @@ def _try_sources(lake: LakeContext, settings: Settings, change: TopicChange, cha
     for source in sources:
         try:
             rehearsal.check_code(lake.spark, source)
+            if topic is not None:
+                loaded_with.require_current(topic, source)
             if pending := [item for item in _list_read(settings, name, source) if _awaits(lake, item, changing)]:
                 warnings.append(f"{source} was not tried, because {', '.join(pending)} has yet to be applied or run.")
                 continue

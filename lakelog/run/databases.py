@@ -97,13 +97,11 @@ def _apply(
     dry_run: bool,
     databases: Sequence[DatabasePlan] = (),
 ) -> Applied:
-    from lakelog.project.plan import allow_declared_mappings, complete_plan, note_stale_rows
+    from lakelog.project.plan import complete_plan, note_stale_rows
 
     reports = [plan.build_report() for plan in databases]
     if not dry_run:
         changes = apply_declarations(lake, declarations, dry_run=False).topics
-        for change in changes:
-            allow_declared_mappings(lake, settings, change.topic)
         return Applied(lake.root, False, [note_stale_rows(lake, settings, change) for change in changes], reports)
     planned = Applied(lake.root, True, complete_plan(lake, settings, plan_declarations(lake, declarations)), reports)
     try:

@@ -20,7 +20,9 @@ from lakelog.errors import NOTHING_WRITTEN, InvalidConfig
 from lakelog.ingest.transforms.code_digest import digest_code
 from lakelog.log import ledger
 from lakelog.metadata.tail import read_log_end
-from lakelog.model.hints import command_hint
+from lakelog.model.acceptance import Binding
+from lakelog.model.hazards import Hazard, accept_hint, is_accepted
+from lakelog.model.input_settings import ALLOWED_HAZARDS, REPLACED_MAPPING
 from lakelog.model.mapping import MAPPING_OPTIONS
 from lakelog.model.sql_tokens import STRING, Edit, apply_edits, tokenize
 from lakelog.model.toml_text import format_value
@@ -33,7 +35,7 @@ if TYPE_CHECKING:
 
 # Stands for the digest of a transform's code and arguments among a source's options.
 CODE = "code"
-# The part of the record that has, by source, the options that load again only after an ``apply``.
+# The part of the record that has, by source, the options that load again only once the user has accepted that.
 REPLACED = "replaced"
 # Further definitions of a source would not change any verdict. The oldest is always kept.
 MAX_DEFINITIONS = 5
@@ -110,8 +112,7 @@ def extend_record(context: TopicContext, sources: Sequence[Source]) -> dict[str,
         known = definitions.get(source.identity)
         last = known[-1]["options"] if known else {}
         if differences := _compare(str(source), last, options):
-            if _is_among(options, record.get(REPLACED, {}).get(source.identity, ())):
-                raise _build_replaced_error(context.name, differences)
+            require_current(context, source)
         # An added pattern changes no earlier row, but its later removal does.
         if differences or _compare(str(source), options, last):
             changed[source.identity] = (source, options)
@@ -152,14 +153,35 @@ def record_replaced(outgoing: Mapping[str, str], incoming: Mapping[str, str], *,
     return {LOADED_WITH: json.dumps({**record, REPLACED: replaced})} if replaced else {}
 
 
-def allow_replaced(context: TopicContext, sources: Sequence[Source]) -> dict[str, str]:
-    """Return the property with which these sources may load again, or nothing if they may already."""
+def require_current(context: TopicContext, source: Source) -> None:
+    """Raise `InvalidConfig` if a source has a definition that a backfill, its undo or a new hash has replaced.
+
+    ``apply`` cannot end this stop, because an outdated checkout may run it before each load.
+    """
     record = LOADED_WITH.read(context.properties, context.name)
-    replaced = dict(record.get(REPLACED, {}))
-    for source in (source for source in sources if source.identity in replaced):
-        current = [describe_options(source)]
-        replaced[source.identity] = [item for item in replaced[source.identity] if not _is_among(item, current)]
-    return {} if replaced == record.get(REPLACED, {}) else {LOADED_WITH: json.dumps({**record, REPLACED: replaced})}
+    replaced = record.get(REPLACED, {}).get(source.identity)
+    if not replaced:
+        return
+    options = describe_options(source)
+    known = record.get("sources", {}).get(source.identity, [])
+    differences = _compare(str(source), known[-1]["options"] if known else {}, options)
+    if not differences or not _is_among(options, replaced):
+        return
+    # An acceptance covers only this step back, and none after a later backfill or edit.
+    step = json.dumps([context.uuid, source.identity, known[-1:], options], sort_keys=True)
+    hazard = Hazard("; ".join(item.describe() for item in differences), kind=REPLACED_MAPPING, binding=Binding(step))
+    if hazard.kind in context.config.names(ALLOWED_HAZARDS) or is_accepted(context, hazard):
+        return
+    ids = [hazard.build_id()]
+    raise InvalidConfig(
+        f"{context.name} would load with a mapping or a transform that a backfill, its undo or a hash has replaced:"
+        f" {hazard}.",
+        effect=NOTHING_WRITTEN,
+        fix="Deploy the section that the topic has now. To load new input this way regardless, run"
+        f" {accept_hint(context.name, ids)}.",
+        setting=f"topics.{context.name}.sources",
+        accept=ids,
+    )
 
 
 def _count_hiding(options: Mapping[str, Any]) -> int:
@@ -173,17 +195,6 @@ def _list_options(record: Mapping[str, Any], identity: str) -> list[dict[str, An
 
 def _is_among(options: Mapping[str, Any], others: Iterable[Mapping[str, Any]]) -> bool:
     return any(not _compare("", other, options) for other in others)
-
-
-def _build_replaced_error(topic: str, differences: Sequence[LoadChange]) -> InvalidConfig:
-    return InvalidConfig(
-        f"{topic} would load with a mapping or a transform that a backfill, its undo or a hash has replaced:"
-        f" {'; '.join(item.describe() for item in differences)}.",
-        effect=NOTHING_WRITTEN,
-        fix="Deploy the section that the topic has now. To load new input this way regardless, run"
-        f" {command_hint('lake.apply(config)', 'apply', topic)}.",
-        setting=f"topics.{topic}.sources",
-    )
 
 
 def is_recorded(properties: Mapping[str, str]) -> bool:

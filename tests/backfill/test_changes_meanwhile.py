@@ -41,7 +41,7 @@ def test_an_excluded_file_needs_a_decision_which_the_printed_command_keeps(spark
     assert [row.id for row in spark.read.format("delta").load(str(tmp_path / "lake/t/published")).collect()] == [1]
 
 
-def test_a_replaced_mapping_loads_nothing_until_it_is_applied(lake, tmp_path):
+def test_a_replaced_mapping_loads_nothing_until_it_is_accepted(lake, tmp_path):
     project = Project(lake, tmp_path / "in")
     project.load("day1.csv", "1,1,a,10")
     project.source["select"] = HASHED
@@ -49,15 +49,18 @@ def test_a_replaced_mapping_loads_nothing_until_it_is_applied(lake, tmp_path):
     project.deliver("day2.csv", "2,1,b,20")
 
     del project.source["select"]
-    with pytest.raises(InvalidConfig, match=r"has replaced: select of .*lake\.apply"):
+    with pytest.raises(InvalidConfig, match="has replaced"):
+        lake.apply(project.config, dry_run=True)
+    lake.apply(project.config)
+    with pytest.raises(InvalidConfig, match=r"has replaced: select of .*resume\(accept="):
         project.run()
     assert project.read("id, length(email)") == [(1, 32)]
 
     project.source["select"] = HASHED
     project.backfill(undo=True)
-    with pytest.raises(InvalidConfig, match="has replaced"):
+    with pytest.raises(InvalidConfig, match="has replaced") as stop:
         project.run()
-    lake.apply(project.config)
+    project.topic.resume(accept=stop.value.details["accept"])
     project.run()
     assert project.read("id, length(email)") == [(1, 1), (2, 32)]
 

@@ -8,6 +8,7 @@ import pytest
 
 from lakelog import InvalidConfig, InvalidRequest, Lake
 from lakelog.api.binding.access import get_context
+from lakelog.model.config import TopicConfig
 from lakelog.project.settings import load
 from lakelog.sources import loaded_with
 from lakelog.sources.checkouts import keep_identities
@@ -147,16 +148,25 @@ def test_an_outdated_checkout_does_not_take_back_a_hash(monkeypatch, newer, stop
     loads = []
     monkeypatch.setattr(loaded_with, "_measure_log", lambda topic: len(loads))
     monkeypatch.setattr(loaded_with, "_read_position", lambda topic, *identities: "".join(loads))
-    topic = SimpleNamespace(name="people", properties=loaded_with.start_record(declare()))
+    properties = loaded_with.start_record(declare())
+    topic = SimpleNamespace(name="people", uuid="1", properties=properties, config=TopicConfig({}), accepted=[])
     for sources in (declare(), declare(select=f"id, {newer} AS email")):
         topic.properties |= loaded_with.extend_record(topic, sources)
         loads.append("file")
 
-    if stops:
-        with pytest.raises(InvalidConfig, match=r"has replaced: select of /in was .*sha2.*, and is not set"):
-            loaded_with.extend_record(topic, declare())
-        topic.properties |= loaded_with.allow_replaced(topic, declare())
-    assert loaded_with.extend_record(topic, declare())
+    # Each step back needs an acceptance of its own.
+    for _ in range(2):
+        if stops:
+            with pytest.raises(
+                InvalidConfig, match=r"has replaced: select of /in was .*sha2.*, and is not set"
+            ) as stop:
+                loaded_with.extend_record(topic, declare())
+            topic.accepted += stop.value.details["accept"]
+        for sources in (declare(), declare(select=f"id, {newer} AS email")):
+            changes = loaded_with.extend_record(topic, sources)
+            assert changes
+            topic.properties |= changes
+            loads.append("file")
 
 
 def test_salt_is_not_recorded():
