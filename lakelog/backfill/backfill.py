@@ -113,6 +113,7 @@ def _prepare_and_switch(
     while attempts.start_next():
         if attempts.is_retry:
             successor = start()
+            successor.is_retry = True
         preview = successor.prepare()
         if preview.dry_run or preview.repeated:
             return preview

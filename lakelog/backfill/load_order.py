@@ -9,7 +9,7 @@ from __future__ import annotations
 
 import itertools
 import math
-from collections.abc import Callable, Iterable, Mapping, Sequence
+from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
 from dataclasses import replace
 from typing import TYPE_CHECKING, NamedTuple
 
@@ -100,13 +100,17 @@ def match_entries(files: Sequence[File], entries: Iterable[LedgerEntry]) -> dict
 class LoadOrder:
     """The order in which the live topic got the input that its sources still have.
 
+    Args:
+        present: The digests of the files that the other topic has already, and whose times no longer matter.
+
     Attributes:
         steps: The files of each step. Sources without files load in the last one.
         retimed: The files of a source with ``file_order = "modified"`` whose times now give another order.
     """
 
-    def __init__(self, lost: LostInput) -> None:
+    def __init__(self, lost: LostInput, present: Collection[str] = ()) -> None:
         self._lost = lost
+        self._present = present
         self.sources = [source for source, _ in lost.remainders]
         self.retimed: list[str] = []
         self._orders: dict[int, NameOrder] = {}
@@ -145,7 +149,7 @@ class LoadOrder:
                 self._arrivals.append(Arrival(time, index, rank, name, has_rows))
         if source.stated_order == MODIFIED:
             known = [matches[name] for name in names if name in matches and not matches[name].skipped]
-            pairs = itertools.pairwise(known)
+            pairs = itertools.pairwise(entry for entry in known if entry.content not in self._present)
             self.retimed += [later.name for earlier, later in pairs if later.modified < earlier.modified]
 
     def _is_late(self, arrival: Arrival, other: Arrival) -> bool:

@@ -2,21 +2,23 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Mapping, Sequence
 from dataclasses import replace
 
 from lakelog.api.binding.context import TopicContext
+from lakelog.api.operations.merge import merge_topic
 from lakelog.api.operations.topics import side_topics
 from lakelog.api.operations.topics.side_topics import Earlier, Switch
 from lakelog.backfill import lost_periods, shared_keys, staging
 from lakelog.backfill.handover import Handover
 from lakelog.backfill.load_order import LoadOrder
+from lakelog.backfill.lookups import may_read_lookup
 from lakelog.backfill.lost_input import MAX_NAMES, LostInput, format_names
 from lakelog.backfill.mapping_changes import MappingChanges, find_changes
 from lakelog.backfill.previewed_files import list_taken_back
 from lakelog.backfill.staging import Definition
 from lakelog.backfill.successor import DROP, INPUT_LOST, KEEP, UNCHANGED, Successor
-from lakelog.errors import Damaged, Refused, extend_message
+from lakelog.errors import Damaged, GateFailed, Refused, extend_message
 from lakelog.ingest.inputs.tabular import flatten_type
 from lakelog.latest.erasure import erased_keys
 from lakelog.latest.erasure.erased_inputs import has_unrecorded_limits
@@ -24,16 +26,17 @@ from lakelog.latest.fresh import TopicState, read_topic_state
 from lakelog.log import ledger
 from lakelog.log.ledger import SourceToken
 from lakelog.log.loads import Appends
-from lakelog.metadata import snapshot_registry
+from lakelog.metadata import snapshot_registry, verdicts
 from lakelog.metadata.progress import read_progress
 from lakelog.metadata.tail import scan_log_end
 from lakelog.model.hints import spell_command, spell_option
 from lakelog.model.names import TableRef
+from lakelog.model.results import FAILED, Verdict
 from lakelog.model.results.backfills import Backfilled, RowDifferences
 from lakelog.model.targets import CURRENT, HISTORY, Target
 from lakelog.model.text import format_count
 from lakelog.model.topic_log import TopicLog
-from lakelog.model.topic_properties import SKIPPED_INPUT, TAKEOVER
+from lakelog.model.topic_properties import ACCEPTED, SKIPPED_INPUT, TAKEOVER
 from lakelog.publishing import ownership, target
 from lakelog.sources import loaded_with
 from lakelog.sources.append import try_record
@@ -41,7 +44,6 @@ from lakelog.sources.files.directory import DirectorySource
 from lakelog.storage import moving
 
 MAY_RETURN = "INPUT_MAY_RETURN"
-ORDER_UNKNOWN = "ORDER_UNKNOWN"
 
 
 class Rebuild(Successor):
@@ -49,6 +51,9 @@ class Rebuild(Successor):
 
     _new: TopicContext
     _has_same_keys = False
+    # What the user has accepted for an earlier attempt that had to be discarded.
+    _accepted_hazards: Sequence[str] = ()
+    _accepted_merge: Verdict | None = None
 
     def prepare(self) -> Backfilled:
         """Check the declaration, build the topic or continue with it, and compare."""
@@ -68,6 +73,31 @@ class Rebuild(Successor):
         )
         return Switch(switch_id, self.live.uuid, self._new.uuid, is_undo=False, version=self.audited, earlier=earlier)
 
+    def merge(self, new: TopicContext) -> None:
+        """Merge all that the topic has. Rules whose failure the user has accepted for an earlier attempt may fail."""
+        try:
+            super().merge(new)
+        except GateFailed as error:
+            accepted = self._accepted_merge
+            if accepted is None or not _covers(accepted, verdicts.find_verdict(new.log, error.details["run"])):
+                raise
+            merge_topic(new, accept=error.details["run"], reason=accepted.reason)
+            super().merge(new)
+
+    def _find_reusable(self, basis: str) -> TopicContext | None:
+        """Open the topic of an earlier attempt, unless a lookup of a transform may have been corrected since."""
+        staged = staging.find_staged(self.lake, self.name, basis)
+        transforms = [source.transform for source in self.sources if source.transform is not None]
+        if staged is None or self.is_retry or not any(map(may_read_lookup, transforms)):
+            return staged
+        self.warn(
+            "Its transform may read a table or a file that has changed since the last attempt, so it starts again."
+        )
+        self._accepted_hazards = staged.accepted
+        merges = verdicts.read_verdicts(staged.log, door="merge")
+        self._accepted_merge = next((verdict for verdict in merges if verdict.accepts), None)
+        return None
+
     def _build_first(self) -> Backfilled:
         """Build a topic that does not exist. It takes over the tables that a deleted one of its name has left."""
         lake = self.lake
@@ -82,7 +112,7 @@ class Rebuild(Successor):
         if (history_table := find_orphan(HISTORY)) is not None:
             lost_periods.review_orphan(lake.spark, history_table, self._build_history_review())
         basis = staging.compute_digest(staging.digest_section(self.declared, self.sources), sorted(orphans.values()))
-        new = staging.find_staged(lake, self.name, basis)
+        new = self._find_reusable(basis)
         if new is None:
             new = self._create(definition, staging.claim_orphans(lake, orphans))
             staging.confirm_staged(lake, self.name, new, basis)
@@ -120,7 +150,7 @@ class Rebuild(Successor):
             staging.confirm_staged(self.lake, self.name, new, basis)
             return new
 
-        new = staging.find_staged(self.lake, self.name, basis)
+        new = self._find_reusable(basis)
         if new is None or list_taken_back(new.log, lost):
             new = start()
         new = self._load_as_arrived(new, LoadOrder(lost), start)
@@ -150,12 +180,7 @@ class Rebuild(Successor):
 
     def _load_as_arrived(self, new: TopicContext, order: LoadOrder, start: Callable[[], TopicContext]) -> TopicContext:
         """Load the sources so that the same input wins as in the live topic. That may take another ``start``."""
-        if order.retimed:
-            self.require_confirmed(
-                f"its files are ordered by modification time, and those of {format_names(order.retimed)} now give"
-                " another order than when they were loaded. Restore the files with their times, as cp -p does.",
-                name=ORDER_UNKNOWN,
-            )
+        self.require_same_times(order)
         if order.needs_steps:
             self.load_in_steps(new, order)
         else:
@@ -163,13 +188,7 @@ class Rebuild(Successor):
             if shared_keys.has_misplaced(new.log, order.number_files()):
                 new = start()
                 self.load_in_steps(new, order)
-        for first, second in order.list_alternating():
-            if count := shared_keys.count_contested(new.log, first.identities, second.identities):
-                self.require_confirmed(
-                    f"{first} and {second} both change {format_count(count, 'key')}, and a backfill cannot repeat the"
-                    " turns that they took. Declare an order_by that decides, or list last the source that is to win.",
-                    name=ORDER_UNKNOWN,
-                )
+        self.require_no_turns(new, order, "Declare an order_by that decides, or list last the source that is to win.")
         return new
 
     def _read_live(self, live: TopicContext) -> TopicState | None:
@@ -265,6 +284,8 @@ class Rebuild(Successor):
 
     def _create(self, definition: Definition, inherited: Mapping[str, str]) -> TopicContext:
         properties = {**inherited, **loaded_with.start_record(self.sources), **self.properties}
+        if self._accepted_hazards:
+            properties[ACCEPTED] = " ".join(self._accepted_hazards)
         return staging.create_staged(self.lake, self.name, definition, properties)
 
     def _record_missing_files(self, new: TopicContext, lost: LostInput) -> None:
@@ -327,3 +348,10 @@ class Rebuild(Successor):
     @staticmethod
     def _count_kept(new: TopicContext) -> int:
         return sum(load.records for load in Appends(new.log).list_loads() if load.source is None)
+
+
+def _covers(accepted: Verdict, failed: Verdict) -> bool:
+    """Return whether a merge has failed under the same suite, and only by rules whose failure was accepted."""
+    rules = {finding.rule for finding in accepted.of(FAILED)}
+    is_same_suite = failed.outcome == FAILED and failed.suite == accepted.suite
+    return is_same_suite and all(finding.rule in rules for finding in failed.of(FAILED))

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Collection, Mapping
+from collections.abc import Collection, Mapping, Sequence
 from typing import TYPE_CHECKING
 from urllib.parse import unquote
 
@@ -34,16 +34,21 @@ def has_misplaced(log: TopicLog, steps: Mapping[str, int]) -> bool:
         return not records.withColumn("highest", highest).filter("step < highest").isEmpty()
 
 
-def count_contested(log: TopicLog, first: Collection[str], second: Collection[str]) -> int:
+def count_contested(log: TopicLog, first: Collection[str], second: Collection[str], starts: Sequence[int] = ()) -> int:
     """Count the keys that two sources, each given by its identities, end with other values of the same version.
+
+    Only the loads from the offsets ``starts`` on count.
 
     Cost: one shuffle of those sources' records.
     """
-    sides = [
-        (load.id, load.source in first)
-        for load in Appends(log).list_loads()
-        if load.source in first or load.source in second
-    ]
+    by_partition = dict(enumerate(starts))
+    sides = []
+    for load in Appends(log).list_loads():
+        is_new = all(start >= by_partition.get(index, 0) for index, (start, _) in load.offsets.items())
+        if is_new and (load.source in first or load.source in second):
+            sides.append((load.id, load.source in first))
+    if len({is_first for _, is_first in sides}) < 2:
+        return 0
     loads = frames.create_local_frame(log.spark, "batch STRING, is_first BOOLEAN", sides)
     records = _read_records(log).join(F.broadcast(loads), "batch")
     records = records.withColumn("content", F.expr("if(tombstone, '', to_json(struct(value)))"))

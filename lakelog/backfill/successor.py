@@ -13,13 +13,22 @@ from lakelog.api.binding.lake_context import LakeContext
 from lakelog.api.operations.merge import merge_all
 from lakelog.api.operations.publishing import require_audit
 from lakelog.api.operations.topics.side_topics import Switch
+from lakelog.backfill import shared_keys
 from lakelog.backfill.differences import compare_rows
 from lakelog.backfill.handover import Handover, Pending
 from lakelog.backfill.load_order import FEW_STEPS, LoadOrder
 from lakelog.backfill.lost_input import LostInput, format_names
 from lakelog.backfill.mapping_changes import MappingChanges
 from lakelog.backfill.switch import change_properties, open_context
-from lakelog.errors import NOTHING_WRITTEN, InvalidRequest, LakelogError, Refused, extend_message, join_sentences
+from lakelog.errors import (
+    NOTHING_WRITTEN,
+    InvalidRequest,
+    LakelogError,
+    Refused,
+    edit_message,
+    extend_message,
+    join_sentences,
+)
 from lakelog.ingest.inputs.tabular import flatten_type
 from lakelog.latest.erasure import erased
 from lakelog.log import ledger
@@ -30,6 +39,7 @@ from lakelog.model.hints import command_hint, name_option, spell_options
 from lakelog.model.names import TableRef, quote_identifier
 from lakelog.model.results import format_warnings
 from lakelog.model.results.backfills import Backfilled, RowDifferences
+from lakelog.model.side_topics import name_live_topic
 from lakelog.model.text import format_count
 from lakelog.model.topic_log import TopicLog
 from lakelog.model.topic_properties import ACCEPTED
@@ -48,6 +58,7 @@ KEEP = "keep"
 DROP = "drop"
 UNCHANGED = "The live topic and its published tables are unchanged."
 INPUT_LOST = "SOURCE_EXPIRED"
+ORDER_UNKNOWN = "ORDER_UNKNOWN"
 
 
 @dataclass(frozen=True)
@@ -75,6 +86,7 @@ class Successor(ABC):
     Attributes:
         live: The live topic, or None if only its published tables are left.
         end: The end of its log that `prepare` has accounted for.
+        is_retry: The same command has made an attempt already.
     """
 
     def __init__(
@@ -95,6 +107,7 @@ class Successor(ABC):
         self.end: LogEnd | None = None
         self.sources = sources
         self.audited: int | None = None
+        self.is_retry = False
         if lake.get_registered_uuid(name) is not None:
             lake.open_registered(name)
             self.live = open_context(lake, name)
@@ -137,6 +150,25 @@ class Successor(ABC):
             name=name,
         )
 
+    def require_same_times(self, order: LoadOrder) -> None:
+        """Stop if files that are ordered by their times would load in another order than they did."""
+        if order.retimed:
+            self.require_confirmed(
+                f"its files are ordered by modification time, and those of {format_names(order.retimed)} now give"
+                " another order than when they were loaded. Restore the files with their times, as cp -p does.",
+                name=ORDER_UNKNOWN,
+            )
+
+    def require_no_turns(self, new: TopicContext, order: LoadOrder, advice: str, starts: Sequence[int] = ()) -> None:
+        """Stop if sources that took turns both change a key. Only the loads from the offsets ``starts`` on count."""
+        for first, second in order.list_alternating():
+            if count := shared_keys.count_contested(new.log, first.identities, second.identities, starts):
+                self.require_confirmed(
+                    f"{first} and {second} both change {format_count(count, 'key')}, and a backfill cannot repeat the"
+                    f" turns that they took. {advice}",
+                    name=ORDER_UNKNOWN,
+                )
+
     def load_in_steps(self, new: TopicContext, order: LoadOrder) -> None:
         """Append what the sources have, in the order in which the live topic got it."""
         loaded = {}
@@ -158,12 +190,12 @@ class Successor(ABC):
             accepted = acceptance.add_ids(ACCEPTED.read(new.properties), ACCEPTED.read(self.live.properties))
             if set(accepted) != set(ACCEPTED.read(new.properties)):
                 change_properties(new, {ACCEPTED: " ".join(accepted)})
-        with self._explain_stop():
+        with self._explain_stop(), self._name_live_topic(new):
             results = append_from(self.lake.open_topic(new.name), sources)
         new.refresh()
         for batch in (batch for taken in results for batch in taken.batches):
             for text in format_warnings(batch.warnings):
-                self.warn(text)
+                self.warn(self._readdress(text, new))
             if batch.quarantined:
                 self.warn(f"{format_count(batch.quarantined, 'record')} went to the new topic's quarantine.")
 
@@ -176,6 +208,20 @@ class Successor(ABC):
         """Validate the merged rows with the topic's table suite, if it has one."""
         with self._explain_stop():
             self.audited = require_audit(new)
+
+    def _readdress(self, text: str, new: TopicContext) -> str:
+        """Name the live topic, which passes on what the user accepts or configures, if there is one."""
+        return text if self.live is None else name_live_topic(text, new.name)
+
+    @contextlib.contextmanager
+    def _name_live_topic(self, new: TopicContext) -> Iterator[None]:
+        try:
+            yield
+        except LakelogError as error:
+            edit_message(error, lambda text: self._readdress(text, new))
+            if hazards := error.details.get("hazards"):
+                error.details = {**error.details, "hazards": [self._readdress(text, new) for text in hazards]}
+            raise
 
     @contextlib.contextmanager
     def _explain_stop(self) -> Iterator[None]:

@@ -82,7 +82,7 @@ class Undo(Successor):
             revert_inputs(earlier, names, dry_run=False, reload=False)
             earlier.refresh()
         if not set_back:
-            self._load_new_input(earlier, LoadOrder(lost))
+            self._load_new_input(earlier, lost, record)
         self.merge(earlier)
         changes = find_changes(live, self.sources)
         if set_back:
@@ -165,12 +165,17 @@ class Undo(Successor):
             state = replace(state, earlier=replace(record, settings=current))
             side_topics.store_state(self.lake.table, self.name, state)
 
-    def _load_new_input(self, earlier: TopicContext, order: LoadOrder) -> None:
-        """Load the input since the switch. Many steps are not worth it where they could only decide ties."""
-        if order.needs_steps or not earlier.rule.versioned:
-            self.load_in_steps(earlier, order)
-        else:
-            self.load(earlier, self.sources)
+    def _load_new_input(self, earlier: TopicContext, lost: LostInput, record: Earlier) -> None:
+        """Load the input since the switch, so that the same input wins as in the live topic."""
+        order = LoadOrder(lost, {entry.checksum for entry in Appends(earlier.log).entries if entry.is_file})
+        self.require_same_times(order)
+        self.load_in_steps(earlier, order)
+        # The earlier topic cannot start again with its sources in another order, as a backfill can.
+        advice = (
+            f"Either may win, so check those keys in the preview of {self.spell_repeat(confirm=True, dry_run=True)},"
+            " and append their right rows after the undo."
+        )
+        self.require_no_turns(earlier, order, advice, record.ends)
 
     def _list_last_changes(self, earlier: TopicContext) -> list[loaded_with.LoadChange]:
         return loaded_with.list_changes(earlier, self.sources, only_last=True)

@@ -6,6 +6,7 @@ topic may have the same kind of name, so only a property of the log makes a topi
 
 from __future__ import annotations
 
+import re
 from collections.abc import Mapping
 
 from lakelog.errors import Conflict
@@ -26,6 +27,14 @@ def list_side_names(topic: str) -> list[str]:
 def remove_side_suffix(name: str) -> str:
     """Return the topic whose backfill would use a name, or that name if there is none."""
     return name.rpartition("__")[0] if name.endswith(SUFFIXES) else name
+
+
+def name_live_topic(message: str, side: str) -> str:
+    """Put the live topic in place of a side topic's name, except in a path or in a command for that topic's loads."""
+    name = re.escape(side)
+    own = rf"\b(?:revert|loads|quarantine \w+) {name}\b|topic\('{name}'\)\.(?:revert|loads|quarantined)\b"
+    pattern = rf"({own})|(?<![\w/.]){name}(?![\w/])"
+    return re.sub(pattern, lambda found: found[1] or remove_side_suffix(side), message)
 
 
 def find_owner(name: str, properties: Mapping[str, str]) -> str | None:

@@ -64,3 +64,23 @@ def test_python_keeps_the_options_that_a_replacement_leaves_out_and_takes_over_a
     lake.delete_topic("orders")
     lake.init("orders", tmp_path / "in", key_columns="line_no", order_by="none", replace=True)
     assert read(lake.spark, tmp_path, ["line_no", "email"]) == [(1, "a@x.org"), (2, "a@x.org")]
+
+
+def test_the_advice_of_a_hazard_names_the_users_topic_and_works(spark, cli, tmp_path, monkeypatch):
+    monkeypatch.chdir(tmp_path)
+    deliver(tmp_path, "day1.csv", "1,1,a@x.org", "2,1,b@x.org", "3,1,c@x.org")
+    file = Path("lakelog.toml")
+    file.write_text(
+        'root = "./lake"\n[topics.orders]\nkey = "order_id INT"\nvalue = "line_no INT, email STRING"\n'
+        'settings = {"publish.table" = true}\nsources = [{directory = "./in", sync = false}]\n'
+    )
+    assert cli("apply").code == cli("run --all").code == 0
+    file.write_text(file.read_text().replace('INT"\nvalue = "line_no INT, ', 'INT, line_no INT"\nvalue = "'))
+
+    for number, advice in ((2, "resume orders --accept"), (3, "topic configure orders")):
+        (tmp_path / f"in/day{number}.csv").write_text(f"order_id,line_no\n{number},1\n")
+        stopped = cli("backfill orders --dry-run")
+        assert (stopped.code, "__backfill" in stopped.err) == (2, False), stopped.err
+        run_printed(cli, stopped.err, advice)
+    run_printed(cli, stopped.err, "backfill orders")
+    assert read(spark, tmp_path, ["order_id", "email"]) == [(1, "a@x.org"), (2, None), (3, None)]

@@ -81,8 +81,11 @@ def test_the_order_of_a_late_file_follows_the_option(tmp_path, file_order, steps
     os.utime(tmp_path / "day2.csv", (3, 3))
 
     remainder = Remainder(files=source.list_files())
-    order = LoadOrder(SimpleNamespace(remainders=[(source, remainder)], loaded={source.identity: entries}))
+    lost = SimpleNamespace(remainders=[(source, remainder)], loaded={source.identity: entries})
+    order = LoadOrder(lost)
     assert (len(order.steps), order.retimed) == (steps, retimed)
+    # An undo does not load a file that the earlier topic has.
+    assert LoadOrder(lost, present={entries[0].content}).retimed == []
 
 
 @pytest.mark.long
@@ -141,3 +144,27 @@ def test_a_table_and_a_folder_that_took_turns_with_a_key_need_a_decision(catalog
     assert "1 key" in str(error)
     project.section["sources"].reverse()
     assert project.backfill(confirm=True, dry_run=True).differences.is_empty
+
+
+@pytest.mark.long
+def test_an_undo_stops_only_for_turns_since_the_switch(lake, clock, tmp_path):
+    events = str(tmp_path / "events")
+
+    def add_event(amount):
+        rows = lake.spark.sql(f"SELECT 1L AS id, 1 AS line, 'a' AS email, {amount}L AS amount")
+        rows.write.format("delta").mode("append").save(events)
+
+    project = Project(lake, tmp_path / "in")
+    project.section["sources"].insert(0, {"table": events, "removed_rows": "ignore"})
+    add_event(10)
+    project.load("day1.csv", "1,1,a,11")
+    project.backfill(confirm=True)
+    assert project.backfill(undo=True, dry_run=True).differences.is_empty
+
+    clock.tick(1000)
+    project.load("day2.csv", "1,1,a,12")
+    clock.tick(1000)
+    add_event(13)
+    project.run()
+    assert project.stop(Refused, undo=True).name == "ORDER_UNKNOWN"
+    assert project.read() == [(1, 13)]

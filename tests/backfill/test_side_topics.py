@@ -6,7 +6,7 @@ import shutil
 import pytest
 
 from lakelog import InvalidRequest, NotFound
-from lakelog.model.side_topics import find_owner
+from lakelog.model.side_topics import find_owner, name_live_topic
 from lakelog.model.topic_properties import BELONGS_TO
 from tests.backfill.project import SECTION, Project
 
@@ -27,6 +27,21 @@ pytestmark = pytest.mark.filterwarnings("ignore::lakelog.LakelogWarning")
 )
 def test_only_the_stored_property_makes_a_side_topic(name, stored, owner):
     assert find_owner(name, {} if stored is None else {BELONGS_TO: stored}) == owner
+
+
+@pytest.mark.parametrize(
+    ("template", "is_renamed"),
+    [
+        ("{}: a dump is empty.", True),
+        ("Run `lakelog resume {} --accept late_file:3fa9c1d27b`.", True),
+        ("Run lake.topic('{}').configure(settings).", True),
+        ("/lake/{}/bronze and main.shop.{}_bronze", False),
+        ("Run `lakelog revert {} day1.csv` or lake.topic('{}').revert('day1.csv').", False),
+    ],
+)
+def test_advice_names_the_live_topic_unless_it_is_about_the_other_ones_loads(template, is_renamed):
+    message = template.replace("{}", "t__backfill")
+    assert name_live_topic(message, "t__backfill") == (template.replace("{}", "t") if is_renamed else message)
 
 
 @pytest.mark.long
