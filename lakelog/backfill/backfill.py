@@ -22,6 +22,7 @@ from lakelog.model.records import as_datetime
 from lakelog.model.results.backfills import Backfilled
 from lakelog.model.retry import Attempts
 from lakelog.model.text import hints_for_topic
+from lakelog.publishing.attempt import Previewed
 from lakelog.storage import moving, own_session, table_properties
 
 if TYPE_CHECKING:
@@ -123,11 +124,13 @@ def _prepare_and_switch(
         side_topics.require_free_names(lake.table, name)
         plan = successor.plan_switch(uuid.uuid4().hex)
         if switch.begin(lake, name, plan, successor.live, successor.end):
-            return _finish(lake, plan, preview)
+            return _finish(lake, plan, preview, successor.previewed)
 
 
-def _finish(lake: LakeContext, plan: side_topics.Switch, result: Backfilled) -> Backfilled:
-    result = replace(result, published=switch.finish(lake, result.topic, plan))
+def _finish(
+    lake: LakeContext, plan: side_topics.Switch, result: Backfilled, previewed: Previewed | None = None
+) -> Backfilled:
+    result = replace(result, published=switch.finish(lake, result.topic, plan, previewed))
     live = switch.open_context(lake, result.topic)
     old_replacements.settle_erasures(live)
     if plan.earlier is None:

@@ -3,13 +3,15 @@
 from __future__ import annotations
 
 from collections.abc import Sequence
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, NamedTuple
 
 from lakelog.ingest.values.texts import is_number
 from lakelog.model.equality import build_comparable_sql
 from lakelog.model.names import quote_identifier
 from lakelog.model.results.backfills import RowDifferences
 from lakelog.model.spark_functions import F
+from lakelog.publishing.changes import MAX_FILTERED_CHANGES
+from lakelog.publishing.selection import build_key_hash_sql
 from lakelog.storage import frames
 
 if TYPE_CHECKING:
@@ -21,13 +23,20 @@ EXAMPLES_PER_KIND = 3
 MAX_VALUE_LENGTH = 60
 
 
-def compare_rows(old: DataFrame, new: DataFrame, keys: Sequence[str]) -> RowDifferences:
-    """Count the differences, and describe a few.
+class Comparison(NamedTuple):
+    """The differences, and the hashes of their keys if those are few, and both sides have the same columns."""
+
+    differences: RowDifferences
+    hashes: list[int] | None
+
+
+def compare_rows(old: DataFrame, new: DataFrame, keys: Sequence[str]) -> Comparison:
+    """Count the differences, and describe a few. Call this inside `lost_executors.repeat_if_lost`.
 
     ``keys`` are the key columns of both topics. Rows are paired by those that both sides have, so that a finer key
     shows as added rows and a coarser one as removed rows.
 
-    Cost: one join of both sides, and a second query if they differ.
+    Cost: one join of both sides, whose differing rows are kept for the examples, and a count of the new rows.
     """
     old_fields = {field.name.lower(): field for field in old.schema}
     new_fields = {field.name.lower(): field for field in new.schema}
@@ -55,15 +64,25 @@ def compare_rows(old: DataFrame, new: DataFrame, keys: Sequence[str]) -> RowDiff
             " WHEN size(differing) > 0 THEN 'changed' END"
         ),
     )
-    counts = pairs.selectExpr(
-        "count(is_new) AS rows",
+    texts = [f"{_build_texts_sql(side, len(common), paired)} AS {side}" for side in ("old", "new")]
+    old_types = {name: field.dataType.simpleString() for name, field in old_fields.items()}
+    has_same_columns = old_types == {name: field.dataType.simpleString() for name, field in new_fields.items()}
+    key_hash = "NULL"
+    if has_same_columns:
+        key_hash = build_key_hash_sql([f"if(is_new, new{index}, old{index})" for index in paired])
+    rows = pairs.filter("kind IS NOT NULL").selectExpr("kind", "differing", *texts, f"bigint({key_hash}) AS key_hash")
+    rows = frames.checkpoint_lazily(rows, ordered=False)
+    counts = rows.selectExpr(
         *(f"count_if(kind = '{kind}') AS {kind}" for kind in KINDS),
         *(f"count_if(kind = 'changed' AND array_contains(differing, {index})) AS c{index}" for index in compared),
     ).collect()[0]
     found = [kind for kind in KINDS if counts[kind]]
-    examples = _collect_examples(pairs, found, len(common)) if found and paired else []
-    return RowDifferences(
-        rows=counts["rows"],
+    examples = _collect_examples(rows, found) if found and paired else []
+    hashes = None
+    if has_same_columns and sum(counts[kind] for kind in KINDS) <= MAX_FILTERED_CHANGES:
+        hashes = [row[0] for row in rows.select("key_hash").collect()] if found else []
+    differences = RowDifferences(
+        rows=new.count(),
         added=counts["added"],
         removed=counts["removed"],
         changed=counts["changed"],
@@ -72,6 +91,7 @@ def compare_rows(old: DataFrame, new: DataFrame, keys: Sequence[str]) -> RowDiff
         removed_columns=[field.name for name, field in old_fields.items() if name not in new_fields],
         examples=[_describe_example(row, names, paired) for row in examples],
     )
+    return Comparison(differences, hashes)
 
 
 def _build_same_sql(index: int, old: DataType, new: DataType) -> str:
@@ -84,12 +104,19 @@ def _build_same_sql(index: int, old: DataType, new: DataType) -> str:
     return " <=> ".join(f"CAST({side} AS STRING)" for side in sides)
 
 
-def _collect_examples(pairs: DataFrame, kinds: Sequence[str], width: int) -> list[Row]:
-    texts = []
-    for side in ("old", "new"):
-        cells = [f"left(CAST({side}{index} AS STRING), {MAX_VALUE_LENGTH})" for index in range(width)]
-        texts.append(f"array({', '.join(cells)}) AS {side}")
-    rows = pairs.filter("kind IS NOT NULL").selectExpr("kind", "differing", *texts)
+def _build_texts_sql(side: str, width: int, keys: Sequence[int]) -> str:
+    """Build the array of a side's values as text. It has only those that an example would show."""
+    cells = []
+    for index in range(width):
+        text = f"left(CAST({side}{index} AS STRING), {MAX_VALUE_LENGTH})"
+        cells.append(
+            text if index in keys else f"if(kind = 'changed' AND array_contains(differing, {index}), {text}, NULL)"
+        )
+    return f"array({', '.join(cells)})"
+
+
+def _collect_examples(rows: DataFrame, kinds: Sequence[str]) -> list[Row]:
+    rows = rows.drop("key_hash")
     parts = [rows.filter(F.col("kind") == kind).limit(EXAMPLES_PER_KIND) for kind in kinds]
     return sorted(frames.union_all(parts).collect(), key=lambda row: (KINDS.index(row["kind"]), str(row[2:])))
 

@@ -29,7 +29,6 @@ from lakelog.errors import (
     extend_message,
     join_sentences,
 )
-from lakelog.ingest.inputs.tabular import flatten_type
 from lakelog.latest.erasure import erased
 from lakelog.log import ledger
 from lakelog.metadata.tail import LogEnd
@@ -37,21 +36,22 @@ from lakelog.model import acceptance
 from lakelog.model.declarations import TopicDeclaration
 from lakelog.model.hints import command_hint, name_option, spell_options
 from lakelog.model.names import TableRef, quote_identifier
+from lakelog.model.records import Types
 from lakelog.model.results import format_warnings
 from lakelog.model.results.backfills import Backfilled, RowDifferences
 from lakelog.model.side_topics import name_live_topic
 from lakelog.model.text import format_count
-from lakelog.model.topic_log import TopicLog
 from lakelog.model.topic_properties import ACCEPTED
 from lakelog.model.warning import warn
 from lakelog.publishing import columns, ownership, rows
+from lakelog.publishing.attempt import Previewed
+from lakelog.publishing.state import find_pending, read_state
 from lakelog.sources import checkouts, held
 from lakelog.sources.append import append_from
 from lakelog.storage import tables
+from lakelog.storage.lost_executors import repeat_if_lost
 
 if TYPE_CHECKING:
-    from pyspark.sql import DataFrame
-
     from lakelog.sources.protocol import Source
 
 KEEP = "keep"
@@ -86,6 +86,7 @@ class Successor(ABC):
     Attributes:
         live: The live topic, or None if only its published tables are left.
         end: The end of its log that `prepare` has accounted for.
+        previewed: What `compare` has found out for the publish, if anything.
         is_retry: The same command has made an attempt already.
     """
 
@@ -107,6 +108,7 @@ class Successor(ABC):
         self.end: LogEnd | None = None
         self.sources = sources
         self.audited: int | None = None
+        self.previewed: Previewed | None = None
         self.is_retry = False
         if lake.get_registered_uuid(name) is not None:
             lake.open_registered(name)
@@ -280,22 +282,31 @@ class Successor(ABC):
 
     def compare(self, new: TopicContext, orphan: TableRef | None = None) -> RowDifferences:
         """Compare the merged topic with the published table or, if there is none, with the live topic's rows."""
-        after = _read_rows(new.log)
-        keys = list(flatten_type("key", new.types.key))
+        erasures = erased.read_erasures(new.spark, new.root, new.uuid)
+        pending = find_pending(new.log, None)
+        assert pending is not None
+        after = rows.read_live(new.log, pending.cursor.version, erasures)
+        keys = _list_key_names(new.types)
         before = after.limit(0) if orphan is None else tables.read(new.spark, orphan)
+        state = None
         if self.live is not None:
             log = self.live.log
-            keys += flatten_type("key", log.types.key)
+            keys += _list_key_names(log.types)
             if (table := ownership.find_owned(log)) is None:
-                before = _read_rows(log)
+                before = rows.read_live(log, None, erased.read_erasures(log.spark, log.root, log.uuid))
             else:
                 # The table's own columns stay as they are.
                 written = set(map(str.lower, columns.build_schema(columns.select_types(log)).names))
+                state = read_state(log, table)
                 before = tables.read(new.spark, table)
                 before = before.select(*[quote_identifier(name) for name in before.columns if name.lower() in written])
         with tables.translate_errors(self.name):
-            return compare_rows(before, after, keys)
+            found = repeat_if_lost(self.name, lambda is_repeat: compare_rows(before, after, keys))
+        if self.live is not None and state is not None and state.cursor is not None:
+            if (state.cursor.uuid, self.live.types.key) == (self.live.uuid, new.types.key):
+                self.previewed = Previewed(state.version, state.cursor, pending.cursor, erasures, found.hashes)
+        return found.differences
 
 
-def _read_rows(log: TopicLog) -> DataFrame:
-    return rows.read_live(log, None, erased.read_erasures(log.spark, log.root, log.uuid))
+def _list_key_names(types: Types) -> list[str]:
+    return [name for name, side, _ in columns.list_columns(types) if side == "key"]

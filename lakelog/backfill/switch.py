@@ -36,6 +36,7 @@ from lakelog.model.side_topics import EARLIER_SUFFIX, STAGED_SUFFIX
 from lakelog.model.targets import TARGETS
 from lakelog.model.topic_properties import ACCEPTED_ROOTS, BELONGS_TO, PAUSED
 from lakelog.publishing import ownership, target
+from lakelog.publishing.attempt import Previewed
 from lakelog.sources import loaded_with
 from lakelog.storage import commit_cache, moving, table_properties
 
@@ -78,7 +79,7 @@ def find_decided(lake: LakeContext, name: str) -> Switch | None:
     return None
 
 
-def finish(lake: LakeContext, name: str, plan: Switch) -> Published | None:
+def finish(lake: LakeContext, name: str, plan: Switch, previewed: Previewed | None = None) -> Published | None:
     """Take the remaining steps of a decided switch, and return the publish."""
     source, parking = _name_sides(name, plan)
     if lake.get_registered_uuid(name) != plan.incoming:
@@ -94,7 +95,9 @@ def finish(lake: LakeContext, name: str, plan: Switch) -> Published | None:
     views.create(live.log)
     derived_views.create(live.log)
     try:
-        published = publish_topic(live, version=plan.version) if target.is_published(live.log) else None
+        published = (
+            publish_topic(live, version=plan.version, previewed=previewed) if target.is_published(live.log) else None
+        )
     except LakelogError as error:
         _clean_up(lake, name, plan)
         advice = "The topic has been switched, and the next run tries to publish it again."

@@ -29,14 +29,45 @@ if TYPE_CHECKING:
 
 
 @dataclass(frozen=True)
+class Previewed:
+    """A comparison of a published table with a topic that has the same key as the one that published it.
+
+    Attributes:
+        version: The version of the published table.
+        published: Its last publish.
+        compared: The state of the latest table.
+        erasures: Those whose keys were left out.
+        hashes: The hashes of all keys whose rows differ, or None if all rows have to be compared again.
+    """
+
+    version: int
+    published: Cursor
+    compared: Cursor
+    erasures: Sequence[Erasure]
+    hashes: Sequence[int] | None
+
+    def holds_for(self, state: TableState, cursor: Cursor, erasures: Sequence[Erasure]) -> bool:
+        """Return whether a publish has the same rows on both sides, and the table only those of its last publish."""
+        if (state.version, state.cursor) != (self.version, self.published) or state.foreign or state.diverged:
+            return False
+        # The switch renames the topic, and on an object store it gives the commits other times.
+        is_same_state = replace(cursor, topic="", source="") == replace(self.compared, topic="", source="")
+        return is_same_state and list(erasures) == list(self.erasures)
+
+
+@dataclass(frozen=True)
 class Attempt:
-    """One attempt to commit what is pending, planned at one state of the published table."""
+    """One attempt to commit what is pending, planned at one state of the published table.
+
+    With ``previewed``, the table has one row for each of the topic's keys at most.
+    """
 
     log: TopicLog
     table: TableRef
     state: TableState
     pending: Pending
     erasures: Sequence[Erasure]
+    previewed: Previewed | None = None
 
     @cached_property
     def definition(self) -> Definition:

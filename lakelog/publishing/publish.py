@@ -30,7 +30,7 @@ from lakelog.publishing import (
     violations,
     writing,
 )
-from lakelog.publishing.attempt import Attempt
+from lakelog.publishing.attempt import Attempt, Previewed
 from lakelog.publishing.conversion import REJECTION_MARKER
 from lakelog.publishing.definition import Definition
 from lakelog.publishing.ownership import Predecessor
@@ -56,6 +56,7 @@ def publish(
     version: int | None = None,
     overwrite: bool = False,
     predecessor: Predecessor | None = None,
+    previewed: Previewed | None = None,
     compare: bool = False,
     loses_periods: bool = False,
     on_foreign: Callable[[], None] = lambda: None,
@@ -65,6 +66,7 @@ def publish(
     With ``compare``, all rows are compared even if the histories show nothing to publish. Only with ``loses_periods``
     does a history table give up periods that the log has lost. ``overwrite`` does not cover them. ``on_foreign`` is
     called before the write if the latest table never had the published version, as after a return to a backup.
+    ``previewed`` saves work as long as both tables are as a backfill's preview has seen them.
 
     Cost: with nothing to publish, the newest commits of both tables. After merges, their rows and one MERGE. After a
     restore or revert, also scans of the latest table. After any other change, a join of both tables.
@@ -93,7 +95,9 @@ def publish(
                 assert state.cursor is not None
                 return result or Published(log.name, str(table), None, state.cursor.version)
             evolution.require_same_types(log)
-            attempt = Attempt(log, table, state, pending, erased.read_erasures(log.spark, log.root, log.uuid))
+            erasures = erased.read_erasures(log.spark, log.root, log.uuid)
+            holds = previewed is not None and previewed.holds_for(state, pending.cursor, erasures)
+            attempt = Attempt(log, table, state, pending, erasures, previewed if holds else None)
             # Overwriting covers the changes before the first commit, and no later ones.
             _require_allowed(attempt, overwrite and result is None, predecessor)
             if pending.is_foreign:

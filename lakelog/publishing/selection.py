@@ -12,6 +12,7 @@ from typing import TYPE_CHECKING
 
 from lakelog.errors import Damaged, NotFound
 from lakelog.latest import plans
+from lakelog.latest.offset_filters import build_bitmap_filter
 from lakelog.latest.plans import Plan
 from lakelog.metadata.progress import parse_commit_progress
 from lakelog.model import limits
@@ -26,14 +27,16 @@ from lakelog.storage.statement import plan_once
 if TYPE_CHECKING:
     from pyspark.sql import DataFrame
 
-# In a history table of up to this many rows, the periods of a few keys need no adaptive execution.
-MAX_UNPLANNED_PERIODS = 20_000_000
+# In a table of up to this many rows, the rows of a few keys need no adaptive execution.
+MAX_UNPLANNED_ROWS = 20_000_000
 
 
 def read_changes(attempt: Attempt) -> Changes | None:
     """Read the changes from the latest table, or return None if all rows have to be compared."""
     if attempt.is_untimed:
         return None
+    if attempt.previewed is not None and attempt.previewed.hashes is not None:
+        return _read_previewed(attempt, attempt.previewed.hashes)
     if attempt.log.target == HISTORY:
         return None if attempt.pending.since is None else _read_periods(attempt, attempt.pending.since)
     try:
@@ -48,6 +51,28 @@ def read_changes(attempt: Attempt) -> Changes | None:
         return None
 
 
+def build_key_hash_sql(key_sql: Sequence[str]) -> str:
+    """Build the hash by which a preview tells the publish a key."""
+    return f"xxhash64({', '.join(key_sql)})"
+
+
+def _read_previewed(attempt: Attempt, hashes: Sequence[int]) -> Changes | None:
+    """Compare only the rows whose keys a preview has found to differ, and the few others that pass their filter."""
+    log = attempt.log
+    conversion = attempt.conversion
+    live = attempt.live
+    if not hashes:
+        return Changes(attempt.stored, keys=(), count=0, hashes=(), ranges={}, has_null=False)
+    if not plans.choose(log, Plan.NARROW_BY_LITERAL, if_cheaper=True):
+        return None
+    live = live.filter(build_bitmap_filter(build_key_hash_sql(columns.list_row_key(log)), hashes))
+    stored = attempt.stored.filter(build_bitmap_filter(build_key_hash_sql(conversion.list_key_sql()), hashes))
+    with plan_once(
+        log.spark, when=len(hashes) <= limits.SMALL_MERGE_RECORDS and attempt.table_rows <= MAX_UNPLANNED_ROWS
+    ):
+        return Changes.compute(log, rows.compare(conversion, live, stored), len(hashes))
+
+
 def _read_periods(attempt: Attempt, since: Sequence[int]) -> Changes:
     """Compute the periods of the keys that the unpublished merges touched, and compare them with the stored ones."""
     log = attempt.log
@@ -58,7 +83,7 @@ def _read_periods(attempt: Attempt, since: Sequence[int]) -> Changes:
     # The filter lets a few other keys pass. They are the same on both sides, so their periods are equal.
     wanted = periods.read_periods(log, attempt.pending, attempt.erasures, touched)
     stored = touched.narrow(log, attempt.stored, conversion.list_key_sql()[: len(touched.keys)])
-    is_few = attempt.records <= limits.SMALL_MERGE_RECORDS and attempt.table_rows <= MAX_UNPLANNED_PERIODS
+    is_few = attempt.records <= limits.SMALL_MERGE_RECORDS and attempt.table_rows <= MAX_UNPLANNED_ROWS
     with plan_once(log.spark, when=is_few):
         # A record changes only the periods next to it, so the differences are few too.
         at_most = attempt.records if is_few else None

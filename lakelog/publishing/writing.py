@@ -116,7 +116,7 @@ def claim_unchecked(attempt: Attempt) -> None:
 def _write(attempt: Attempt, plan: Alteration) -> str:
     """Write the columns and the rows, and return the method that was used."""
     log = attempt.log
-    has_duplicates = functools.cache(lambda: not _find_duplicates(attempt).isEmpty())
+    has_duplicates = functools.cache(lambda: not (attempt.previewed or _find_duplicates(attempt).isEmpty()))
     if plan.rewrite or (_rewrites_duplicates(attempt, plan) and has_duplicates()):
         rewrite.rewrite(log, attempt.definition, plan, attempt.live, attempt.metadata)
         return "rewrite"

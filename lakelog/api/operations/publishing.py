@@ -18,6 +18,7 @@ from lakelog.model.hints import command_hint
 from lakelog.model.results import Published, TopicStatus
 from lakelog.model.targets import HISTORY, TARGETS
 from lakelog.publishing import expiry, ownership, publish, state, target
+from lakelog.publishing.attempt import Previewed
 from lakelog.publishing.ownership import Predecessor
 from lakelog.publishing.target import SETTING
 from lakelog.publishing.verify import verify_published
@@ -34,6 +35,7 @@ def publish_topic(
     version: int | None = None,
     overwrite: bool = False,
     predecessor: Predecessor | None = None,
+    previewed: Previewed | None = None,
 ) -> Published:
     """Publish a version of the latest table, such as one that passed an audit. The default is the newest."""
     context.prepare_write()
@@ -56,7 +58,13 @@ def publish_topic(
     for aimed, table in published:
         try:
             result = publish.publish(
-                aimed, table, version=version, overwrite=overwrite, predecessor=predecessor, on_foreign=require_verified
+                aimed,
+                table,
+                version=version,
+                overwrite=overwrite,
+                predecessor=predecessor,
+                previewed=previewed,
+                on_foreign=require_verified,
             )
         except LakelogError as error:
             if results:
