@@ -39,11 +39,11 @@ MAX_NAMES = 20
 
 
 class TracedAppends(Appends):
-    """Appends among which a Delta table's loads keep their source after maintenance has trimmed the ledger."""
+    """Appends among which loads keep their source after maintenance has trimmed the ledger."""
 
     def list_loads(self) -> list[Load]:
         """Describe the loads that appended records, newest first."""
-        return sourced_offsets.trace_trimmed(super().list_loads())
+        return sourced_offsets.trace_trimmed(super().list_loads(), self.rows)
 
 
 class LostInput:
@@ -116,7 +116,7 @@ class LostInput:
             return []
         spans = list_file_spans(self.appends, {(entry.name, entry.content) for entry in self.missing})
         loads = self.appends.list_loads()
-        # Maintenance trims Kafka's old ledger entries. Its loads before the oldest entry look like direct appends.
+        # Before the oldest load that is known to be a stream's, the loads of earlier releases look like direct appends.
         streamed = [index for index, load in enumerate(loads) if load.source in readers]
         later = loads[: streamed[-1]] if streamed else []
         if copied_starts := self._find_copied_starts(readers):

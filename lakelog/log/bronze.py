@@ -36,7 +36,7 @@ from lakelog.model.mirroring import require_mirror_source
 from lakelog.model.names import TableRef, format_sql_list
 from lakelog.model.records import Types, build_lookup, build_timestamp, build_zero
 from lakelog.model.retry import Attempts
-from lakelog.model.segments import MAX_NAMED_FILES, OffsetAssignment, PartitionBatch, Tail, assign_offsets
+from lakelog.model.segments import MAX_NAMED_FILES, SOURCE_FIELD, OffsetAssignment, PartitionBatch, Tail, assign_offsets
 from lakelog.model.spark_functions import F
 from lakelog.model.topic_log import TopicLog
 from lakelog.model.widening import widen_column
@@ -136,6 +136,8 @@ def plan_append(
         for index, placed in assignments.items()
     ]
     if conditions.token is not None:
+        if source := conditions.token.positioned_source:
+            control_rows = [_add_field(row, SOURCE_FIELD, source) for row in control_rows]
         spans = {index: (placed.start, placed.end) for index, placed in assignments.items()}
         records = sum(share.records for share in shares.values())
         control_rows += conditions.token.rows(batch_id, end.epoch, spans, records, end.ends())

@@ -201,6 +201,11 @@ class SourceToken(Token):
         return Binding(start, covers_findings=isinstance(position, DatabaseRead))
 
     @property
+    def positioned_source(self) -> str | None:
+        """The source, unless its input is files."""
+        return self.source if any(entry.position is not None for entry in self.entries) else None
+
+    @property
     def paths(self) -> tuple[str, ...]:
         """The path of each of the ``parts``."""
         return tuple(part.path for part in self.parts)

@@ -2,7 +2,7 @@
 
 A ledger entry has the offsets of its load, and outlasts the load's batch row. A copy has one batch row for all its
 records and no offsets in its ledger, so that row lists the ranges that came from sources. Maintenance trims the old
-entries of a Delta table, whose loads are then known by the versions that they name.
+entries of a source without files. Its batch rows name it, and those of earlier releases at least a table's versions.
 """
 
 from __future__ import annotations
@@ -12,8 +12,9 @@ from dataclasses import replace
 
 from lakelog.log.loads import Appends
 from lakelog.log.stored_rows import Span
-from lakelog.model.loads import Load
+from lakelog.model.loads import BatchRow, Load
 from lakelog.model.names import parse_table_version
+from lakelog.model.segments import SOURCE_FIELD
 
 # The field of a copy's batch row. Without it, any of the records may be a direct append.
 SOURCED = "sourced"
@@ -25,7 +26,7 @@ def list_sourced(appends: Appends, partition: int) -> list[Span]:
     for row in appends.rows:
         if row.partition == partition:
             spans += [Span(*span) for span in row.content.get(SOURCED, ())]
-            if _find_table([str(part.file) for part in row.file_ranges]):
+            if SOURCE_FIELD in row.content or _find_table([str(part.file) for part in row.file_ranges]):
                 spans.append(Span(row.first, row.end))
     joined: list[Span] = []
     for span in sorted(spans):
@@ -36,8 +37,10 @@ def list_sourced(appends: Appends, partition: int) -> list[Span]:
     return joined
 
 
-def trace_trimmed(loads: Sequence[Load]) -> list[Load]:
-    """Give the loads of a Delta table their source again. Without a ledger entry, they look like direct appends."""
+def trace_trimmed(loads: Sequence[Load], rows: Iterable[BatchRow]) -> list[Load]:
+    """Give loads their source again. Without a ledger entry, they look like direct appends."""
+    named = {row.batch: row.content[SOURCE_FIELD] for row in rows if SOURCE_FIELD in row.content}
+    loads = [replace(load, source=load.source or named.get(load.id)) for load in loads]
     sources = {table: load.source for load in loads if load.source and (table := _find_table(load.files))}
     # A table that has moved, as with its checkout, is the same source under another path.
     only = next(iter(sources.values())) if len(set(sources.values())) == 1 else None

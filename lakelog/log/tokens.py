@@ -55,6 +55,11 @@ class Token:
         return {}
 
     @property
+    def positioned_source(self) -> str | None:
+        """The source whose position the token stores, if any. Maintenance deletes such rows once they are old."""
+        return None
+
+    @property
     def segment(self) -> int:
         """The segment that stores the token row."""
         return self.hash % TOKEN_SEGMENTS
@@ -221,6 +226,11 @@ class TokenWithMarker(Token):
     def segment(self) -> int:
         """The segment that stores the token row."""
         return self.token.segment
+
+    @property
+    def positioned_source(self) -> str | None:
+        """The source whose position the token stores, if any."""
+        return self.token.positioned_source
 
     def guard(self, rows: str, log: TopicLog, now: int) -> str:
         """Build the SQL assertion that the log has neither the token nor the marker."""

@@ -11,6 +11,8 @@ from lakelog.model.log_state import PartitionState
 
 # A batch row names at most this many files. No batch of a source may have more, or they could not be reverted.
 MAX_NAMED_FILES = 2000
+# The field of a batch row that names a source without files, because its ledger entries do not last.
+SOURCE_FIELD = "source"
 
 
 @dataclass(frozen=True)

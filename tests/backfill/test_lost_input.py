@@ -8,12 +8,15 @@ import pytest
 from lakelog import Refused
 from lakelog.api.binding.access import get_context
 from lakelog.backfill.lost_rows import Gap, list_copied_appends, list_untraced
+from lakelog.log.ledger import LedgerEntry, SourceToken
 from lakelog.log.sourced_offsets import list_sourced, trace_trimmed
 from lakelog.log.stored_rows import Span
+from lakelog.log.tokens import TokenWithMarker
 from lakelog.maintenance import ledger_trimming
 from lakelog.model.loads import BatchRow, Load
 from lakelog.sources import loaded_with
 from lakelog.sources.configured import parse_source
+from lakelog.sources.kafka import offsets
 from tests.backfill.project import Project
 from tests.compaction.topics import DAY
 
@@ -77,7 +80,7 @@ def test_offsets_are_traced_to_their_sources_after_a_copy_or_a_truncation():
 def test_the_loads_of_a_table_keep_their_source_without_a_ledger_entry():
     def trace(*loads):
         listed = [Load("id", None, source, files, None, None, 1, {}) for source, files in loads]
-        return [load.source for load in trace_trimmed(listed)]
+        return [load.source for load in trace_trimmed(listed, ())]
 
     kept = ("table a", ["/a@v9"])
     direct = [(None, []), (None, ["/a.csv"])]
@@ -86,6 +89,16 @@ def test_the_loads_of_a_table_keep_their_source_without_a_ledger_entry():
 
     trimmed = build_appends([(0, 2, {"files": [["/a@v0", 2]]}), (2, 3, {}), (3, 4, {})], [(3, 4)])
     assert list_sourced(trimmed, 0) == [Span(0, 2), Span(3, 4)]
+
+
+def test_a_batch_row_names_a_source_whose_entries_get_trimmed():
+    entries = [LedgerEntry("a.csv", 1, "digest"), offsets.build_ledger_entry({}, offsets.build_start_step({0: 7}))]
+    tokens = [TokenWithMarker.of(SourceToken.of("in", [entry]), "batch") for entry in entries]
+    assert [token.positioned_source for token in tokens] == [None, "in"]
+
+    appends = build_appends([(0, 2, {"source": "kafka orders"})])
+    (load,) = trace_trimmed([Load("b", None, None, [], None, None, 2, {})], appends.rows)
+    assert (load.source, list_sourced(appends, 0)) == ("kafka orders", [Span(0, 2)])
 
 
 @pytest.mark.long
