@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections.abc import Collection, Sequence
 from dataclasses import replace
 from typing import TYPE_CHECKING
 
@@ -21,24 +22,29 @@ from lakelog.backfill.switch import change_properties
 from lakelog.errors import NOTHING_WRITTEN, InvalidConfig, NotFound, Refused, extend_message
 from lakelog.ingest.inputs.tabular import flatten_type
 from lakelog.latest.erasure import erased, erased_keys
-from lakelog.latest.erasure.erased_inputs import read_positions
+from lakelog.latest.erasure.erased_inputs import combine_positions, list_positions, read_positions
 from lakelog.latest.fresh import read_topic_state
-from lakelog.log import reverted_input
+from lakelog.log import ledger, reverted_input
 from lakelog.log.loads import Appends
+from lakelog.log.stored_rows import LedgerRow
 from lakelog.metadata import snapshot_registry
 from lakelog.model import config
 from lakelog.model.config import UNPUBLISHED_COLUMNS
 from lakelog.model.declared_types import format_declaration
+from lakelog.model.hints import backfill_hint
 from lakelog.model.loads import SHORT_ID_LENGTH, Load
 from lakelog.model.ordering import OrderingRule
 from lakelog.model.results.backfills import Backfilled
 from lakelog.model.toml_text import format_key, format_value
 from lakelog.model.topic_properties import ANCESTORS, PAUSED, PREFIX, RENAMED_KEYS
+from lakelog.recovery.revert.target import is_named
 from lakelog.sources import loaded_with
 from lakelog.storage import frames
 
 if TYPE_CHECKING:
     from pyspark.sql.types import DataType
+
+    from lakelog.sources.protocol import Source
 
 
 class Undo(Successor):
@@ -67,8 +73,10 @@ class Undo(Successor):
             live,
         )
         lost = LostInput(self.lake.open_topic(self.name), live, state.end, self.sources)
-        set_back = self._list_set_back(earlier)
-        if set_back and self._has_unloaded_input(live, earlier):
+        loaded_from = ledger.list_sources(earlier.log)
+        brought = select_brought(lost.appends.entries, record.live_ends, loaded_from, self.sources)
+        set_back = [*self._list_set_back(earlier), *list_source_changes(brought, loaded_from, self.sources)]
+        if set_back and self._has_unloaded_input(live, earlier, brought):
             raise Refused(
                 f"{self.name} has loaded new input, which the earlier topic has to load with its own section.",
                 effect=UNCHANGED,
@@ -88,10 +96,15 @@ class Undo(Successor):
         if set_back:
             # The file still describes the live topic, whose rows the earlier section would not have given.
             changes = changes._replace(reasons=self._list_mapping_changes(earlier), where=None)
-        gaps = self._list_gaps(earlier, lost, record)
+        gaps = self._list_gaps(earlier, lost, record, brought)
         handover = Handover(lost, state, earlier, gaps=gaps, where=changes.where, own_ends=record.ends)
         kept, dropped = self.hand_over_latest(handover, earlier, lost, changes)
         self.audit(earlier)
+        if not set_back and (stale := loaded_with.list_changes(earlier, self.sources)):
+            self.warn(
+                f"The earlier topic has rows from another mapping: {'; '.join(item.describe() for item in stale)}."
+                f" Only {backfill_hint(self.name)} changes them."
+            )
         entries = snapshot_registry.read_entries(live.spark, live.root, live.uuid)
         if names := [entry.name for entry in entries if entry.name]:
             self.warn(f"The undo deletes the snapshots that were taken since the backfill: {format_names(names)}.")
@@ -178,14 +191,16 @@ class Undo(Successor):
         self.require_no_turns(earlier, order, advice, record.ends)
 
     def _list_last_changes(self, earlier: TopicContext) -> list[loaded_with.LoadChange]:
-        return loaded_with.list_changes(earlier, self.sources, only_last=True)
+        assert self.live is not None
+        return loaded_with.list_changes(earlier, self.sources, undone=self.live.properties)
 
     def _list_mapping_changes(self, earlier: TopicContext) -> list[str]:
         return [change.describe() for change in self._list_last_changes(earlier)]
 
-    def _has_unloaded_input(self, live: TopicContext, earlier: TopicContext) -> bool:
+    def _has_unloaded_input(self, live: TopicContext, earlier: TopicContext, brought: Sequence[LedgerRow]) -> bool:
         assert self.end is not None
-        loaded = read_positions(earlier.log, earlier.read_end())
+        undone = [list_positions(row.source, ledger.to_entry(row)) for row in brought]
+        loaded = combine_positions([read_positions(earlier.log, earlier.read_end()), *undone])
         return any(position > loaded.get(name, 0) for name, position in read_positions(live.log, self.end).items())
 
     def _pass_on(self, live: TopicContext, earlier: TopicContext, lost: LostInput) -> None:
@@ -201,8 +216,9 @@ class Undo(Successor):
 
     def _repeat_reverts(self, earlier: TopicContext, lost: LostInput, record: Earlier) -> None:
         """Revert in the earlier topic the files and table versions that it has too."""
+        appends = Appends(earlier.log)
         loaded = set()
-        for load in Appends(earlier.log).list_loads():
+        for load in appends.list_loads():
             loaded |= set(load.files) - set(load.reverted_files)
         names = []
         for load in lost.appends.list_loads():
@@ -210,8 +226,10 @@ class Undo(Successor):
             is_shared = any(first < record.live_ends[index] for index, (first, _) in load.offsets.items())
             if load.reverted and is_shared and not load.files:
                 self._report_unmatched(load)
-        # A corrected file has the name of the reverted one, and takes its place when the sources load.
+        # A name that was loaded again stays, unless the earlier topic has the content from before a correction.
         current = {name for load in lost.appends.list_loads() for name in load.files if name not in load.reverted_files}
+        for name in list_corrected(appends.entries, lost.appends.entries):
+            current -= {path for path in current if is_named(path, name)}
         if names := [name for name in dict.fromkeys(names) if name not in current]:
             revert_inputs(earlier, names, dry_run=False, reload=False)
             earlier.refresh()
@@ -223,16 +241,53 @@ class Undo(Successor):
             name="INPUT_MAY_RETURN",
         )
 
-    def _list_gaps(self, earlier: TopicContext, lost: LostInput, record: Earlier) -> list[Gap]:
+    def _list_gaps(
+        self, earlier: TopicContext, lost: LostInput, record: Earlier, brought: Sequence[LedgerRow]
+    ) -> list[Gap]:
         """List the parts of the live log whose input is gone, and that the earlier topic has never had."""
         gaps = [gap._replace(first=max(gap.first, record.live_ends[gap.partition])) for gap in lost.gaps]
-        known = {entry.checksum for entry in Appends(earlier.log).entries if entry.is_file}
+        known = {entry.checksum for entry in (*Appends(earlier.log).entries, *brought) if entry.is_file}
         unknown = [entry for entry in (*lost.missing, *lost.overwritten) if entry.content not in known]
         dumps = {name for source, item in lost.remainders if item.has_all_rows for name in source.identities}
         outdated = {entry.name for name in dumps for entry in lost.loaded.get(name, ())}
         files = {(entry.name, entry.content) for entry in unknown if entry.name not in outdated}
         spans = list_file_spans(lost.appends, files)
         return join_adjacent([*gaps, *(span for span in spans if span.first < record.live_ends[span.partition])])
+
+
+def select_brought(
+    entries: Sequence[LedgerRow], live_ends: Sequence[int], loaded_from: Collection[str], sources: Sequence[Source]
+) -> list[LedgerRow]:
+    """Select the entries that the backfill has loaded from other sources than those which the earlier topic has."""
+    known = set(loaded_from)
+    for source in sources:
+        if not known.isdisjoint(source.identities):
+            known.update(source.identities)
+    brought = []
+    # A topic that has loaded nothing does not show which sources it had.
+    for row in entries if known else ():
+        if row.source not in known and any(first < live_ends[index] for index, (first, _) in row.offsets.items()):
+            brought.append(row)
+    return brought
+
+
+def list_source_changes(
+    brought: Sequence[LedgerRow], loaded_from: Sequence[str], sources: Sequence[Source]
+) -> list[str]:
+    """List what the section's sources must be set back to, if it still has one that the backfill has brought."""
+    identities = {row.source for row in brought}
+    lines = [f"no source {source}" for source in sources if not identities.isdisjoint(source.identities)]
+    declared = {identity for source in sources for identity in source.identities}
+    if lines and declared.isdisjoint(loaded_from):
+        lines += [f"the source {identity}" for identity in loaded_from]
+    return lines
+
+
+def list_corrected(earlier: Sequence[LedgerRow], live: Sequence[LedgerRow]) -> list[str]:
+    """List the files of the earlier topic whose content the live topic has reverted, and has not loaded again."""
+    reverted = {row.checksum for row in live if row.is_reverted}
+    reverted -= {row.checksum for row in live if not (row.is_reverted or row.is_skipped)}
+    return [row.name for row in earlier if row.is_file and not row.is_reverted and row.checksum in reverted]
 
 
 def _has_columns(stored: DataType, declared: DataType, side: str) -> bool:

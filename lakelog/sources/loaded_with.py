@@ -202,10 +202,13 @@ def is_recorded(properties: Mapping[str, str]) -> bool:
     return bool(LOADED_WITH.read(properties).get("is_complete"))
 
 
-def list_changes(context: TopicContext, sources: Sequence[Source], *, only_last: bool = False) -> list[LoadChange]:
+def list_changes(
+    context: TopicContext, sources: Sequence[Source], *, undone: Mapping[str, str] | None = None
+) -> list[LoadChange]:
     """List the options of these sources that differ from those of earlier loads, as far as they are recorded.
 
-    With ``only_last``, each source is compared with its last load alone.
+    ``undone`` are the properties of the topic that an undo replaces with this one. Each source is then compared with
+    its last load alone. If that had the backfill's definition already, the one before it is as good.
     """
     definitions = LOADED_WITH.read(context.properties, context.name).get("sources", {})
     unmapped = [_Definition(options={}, position="", size=0)] if is_recorded(context.properties) else []
@@ -216,7 +219,11 @@ def list_changes(context: TopicContext, sources: Sequence[Source], *, only_last:
         if not any(_compare(source.identity, definition["options"], options) for definition in known):
             continue
         used = _select_used(known, _read_position(context, *source.identities), _measure_log(context))
-        for definition in used[-1:] if only_last else used:
+        if undone is not None:
+            built_with = _list_options(LOADED_WITH.read(undone), source.identity)[:1]
+            is_early = len(used) > 1 and _is_among(used[-1]["options"], built_with)
+            used = [] if is_early and _is_among(options, [used[-2]["options"]]) else used[-1:]
+        for definition in used:
             changes += [item for item in _compare(str(source), definition["options"], options) if item not in changes]
     return changes
 
