@@ -18,7 +18,7 @@ from lakelog.api.binding.context import TopicContext
 from lakelog.api.operations.appending.append import append_prepared
 from lakelog.backfill.lost_input import LostInput
 from lakelog.backfill.lost_periods import CHANGE
-from lakelog.backfill.lost_rows import Gap, list_file_spans, mark_gaps, select_lost_rows
+from lakelog.backfill.lost_rows import Gap, label_gaps, list_file_spans, map_file_spans, mark_gaps, select_lost_rows
 from lakelog.checks.check import Checklist
 from lakelog.errors import InvalidRequest
 from lakelog.ingest.inputs.opening import FileOptions
@@ -109,7 +109,7 @@ class Handover:
         if not self._gaps and not self._doubts_flagged:
             return Pending()
         winners, is_exact = self._select_lost(self._read_winners(), self._gaps, doubts_flagged=self._doubts_flagged)
-        rows = self._convert(winners).filter("NOT is_excluded")
+        rows = self._convert(self._add_partly_lost(winners)).filter("NOT is_excluded")
         rows = rows.join(self._read_new_rows(has_same_mapping=has_same_mapping), F.expr("key = new_key"), "left")
         if not has_same_mapping and self._has_last_dumps():
             # The dumps have flagged such a row again, with the values of the new mapping.
@@ -124,6 +124,35 @@ class Handover:
     def copy_latest(self, pending: Pending) -> int:
         """Append the result of `find_pending`, and return the number of records."""
         return 0 if pending.rows is None or not pending.total else self._append(pending.rows)
+
+    def _add_partly_lost(self, lost: DataFrame) -> DataFrame:
+        """Add the winners that are partial updates of a key with a lost record, whose values they may carry."""
+        if not any(source.mapping.partial for source, _ in self._lost.remainders):
+            return lost
+        records = mark_gaps(self._old, self._exclude_returned(self._read_records()), self._gaps, "is_in_gap")
+        records = mark_gaps(self._old, records, self._lost.certain_gaps, "is_certain")
+        keys = records.filter("is_in_gap AND is_certain").select("key")
+        update = derived.read_partial()
+        is_partial = update["ignore_nulls"] | (
+            F.size(update["columns"]) < len(flatten_type("value", self._old.types.value))
+        )
+        updates = self._read_winners().filter(is_partial).join(keys, "key", "left_semi")
+        return lost.unionByName(updates).dropDuplicates(["partition", "offset"])
+
+    def _exclude_returned(self, records: DataFrame) -> DataFrame:
+        """Leave out the records that an earlier backfill has copied for a file that is back."""
+        if not self._lost.returned:
+            return records
+        return records.filter(~F.coalesce(derived.read_header(derived.KEPT).isin(self._lost.returned), F.lit(False)))
+
+    def _name_lost_files(self, rows: DataFrame) -> DataFrame:
+        """Give each record of a missing file its digest, so that a later backfill can prefer the file."""
+        files = {(entry.name, entry.content) for entry in self._lost.missing}
+        if not (digests := map_file_spans(self._lost.appends, files)):
+            return rows
+        places = {"partition": F.col("old_partition"), "offset": F.col("old_offset")}
+        rows = label_gaps(self._old, rows.withColumns(places), digests, "digest")
+        return rows.withColumn("headers", derived.add_header(F.col("headers"), derived.KEPT, F.col("digest")))
 
     @cached_property
     def _doubts_flagged(self) -> bool:
@@ -147,7 +176,7 @@ class Handover:
     ) -> tuple[DataFrame, bool]:
         return select_lost_rows(
             self._old,
-            rows.filter("key IS NOT NULL"),
+            self._exclude_returned(rows.filter("key IS NOT NULL")),
             self._lost.remainders,
             gaps=gaps,
             certain=self._lost.certain_gaps,
@@ -266,7 +295,7 @@ class Handover:
         columns = [F.col(name) for name in RECORD]
         if (self._old.types.key, self._old.partitions) == (new.types.key, new.partitions):
             columns.append(F.col("old_partition").alias("partition"))
-        records = rows.orderBy("old_offset", "old_partition").select(*columns)
+        records = self._name_lost_files(rows).orderBy("old_offset", "old_partition").select(*columns)
         new.prepare_write()
         with acceptance.never_stop():
             return append_prepared(new, records, FileOptions(), AppendOptions(), checks=Checklist(())).records

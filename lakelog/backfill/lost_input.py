@@ -166,6 +166,16 @@ class LostInput:
                 appended |= {normalize_location(path) for path in load.files if path not in load.reverted_files}
         return names + sorted(appended - {normalize_location(file.path) for file in self.present})
 
+    @cached_property
+    def returned(self) -> list[str]:
+        """The digests of the present files that the ledger has without records, as it has those that were put back."""
+        gone = {entry.content for entry in (*self.missing, *self.overwritten)}
+        entered = set()
+        for row in self.appends.entries:
+            if row.is_file and row.batch not in self.appends.batches and not (row.is_reverted or row.is_skipped):
+                entered.add(row.checksum)
+        return sorted(entered - gone)
+
     def list_missing_entries(self, source: Source) -> list[LedgerEntry]:
         """List the ledger entries of a source's files that are gone."""
         entries = [entry for identity in source.identities for entry in self.loaded.get(identity, ())]

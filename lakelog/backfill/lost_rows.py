@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import logging
-from collections.abc import Collection, Iterable, Iterator, Sequence
+from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
 from typing import TYPE_CHECKING, Any, NamedTuple
 
 from lakelog.latest.soft_deletes import follows_source, is_soft
@@ -95,6 +95,22 @@ def list_file_spans(appends: Appends, files: Collection[tuple[str, str]]) -> lis
     return spans
 
 
+def map_file_spans(appends: Appends, files: Collection[tuple[str, str]]) -> dict[Gap, str]:
+    """Return the spans of `list_file_spans` that have the records of only one file, each with its digest. No I/O."""
+    digests = {}
+    for batch, rows in appends.batches.items():
+        entries = [entry for entry in appends.get_entries(batch) if entry.is_file]
+        gone = [entry for entry in entries if (entry.name, entry.checksum) in files]
+        for row in rows if gone else ():
+            if not row.file_ranges and len(entries) == 1:
+                digests[Gap(row.partition, row.first, row.end)] = gone[0].checksum
+            for part in row.file_ranges:
+                named = [entry for entry in gone if is_named(str(part.file), entry.name)]
+                if len(named) == 1:
+                    digests[Gap(part.partition, part.first, part.end)] = named[0].checksum
+    return digests
+
+
 def _list_gaps_of_load(
     appends: Appends, load: Load, lost: Collection[tuple[str, str]], present: Collection[str]
 ) -> Iterator[Gap]:
@@ -126,13 +142,20 @@ def join_adjacent(gaps: Iterable[Gap]) -> list[Gap]:
 
 def mark_gaps(log: TopicLog, records: DataFrame, gaps: Sequence[Gap], name: str) -> DataFrame:
     """Add a column that is true for the records in ``gaps``."""
-    ddl = "gap_partition INT, gap_first BIGINT, gap_end BIGINT"
-    spans = frames.create_local_frame(log.spark, ddl, list(map(tuple, join_adjacent(gaps))))
+    return label_gaps(log, records, dict.fromkeys(join_adjacent(gaps), ""), name).withColumn(
+        name, F.col(name).isNotNull()
+    )
+
+
+def label_gaps(log: TopicLog, records: DataFrame, labels: Mapping[Gap, str], name: str) -> DataFrame:
+    """Add a column with the label of each record's gap, or NULL. The gaps must not overlap."""
+    ddl = "gap_partition INT, gap_first BIGINT, gap_end BIGINT, gap_label STRING"
+    spans = frames.create_local_frame(log.spark, ddl, [(*gap, label) for gap, label in labels.items()])
     # An equality would let Spark prune the log's partitions dynamically, which fails inside a lazy checkpoint.
     is_in_partition = "`partition` >= gap_partition AND `partition` <= gap_partition"
     is_in_gap = F.expr(f"{is_in_partition} AND `offset` >= gap_first AND `offset` < gap_end")
     joined = records.join(F.broadcast(spans), is_in_gap, "left")
-    return joined.select(*records.columns, F.col("gap_first").isNotNull().alias(name))
+    return joined.select(*records.columns, F.col("gap_label").alias(name))
 
 
 def select_lost_rows(

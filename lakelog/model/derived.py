@@ -18,6 +18,8 @@ fields of `FLAGGED_FIELDS`:
 - ``micros``: the time in that column, in microseconds since 1970, if it has one.
 - ``keeps``: the value fields that stay as they are if the key has a row. The record sets the others. If this is
   missing, the record has no values, and sets only the ordering columns.
+
+`KEPT` marks a record that a backfill has copied because its file was gone. Its value is the digest of that file.
 """
 
 from __future__ import annotations
@@ -38,6 +40,7 @@ VERSION = "lakelog.version"
 DUMP_TIME = "lakelog.dump.time"
 CHANGE_TIME = "lakelog.change.time"
 FLAGGED = "lakelog.flagged"
+KEPT = "lakelog.kept"
 FLAGGED_FIELDS = "micros BIGINT, keeps ARRAY<STRING>"
 TIME_HEADERS = (DUMP_TIME, CHANGE_TIME)
 PARTIAL_FIELDS = "columns ARRAY<STRING>, ignore_nulls BOOLEAN, routed BOOLEAN"

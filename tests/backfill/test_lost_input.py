@@ -7,7 +7,7 @@ import pytest
 
 from lakelog import Refused
 from lakelog.api.binding.access import get_context
-from lakelog.backfill.lost_rows import Gap, list_copied_appends, list_untraced
+from lakelog.backfill.lost_rows import Gap, list_copied_appends, list_untraced, map_file_spans
 from lakelog.log.ledger import LedgerEntry, SourceToken
 from lakelog.log.sourced_offsets import list_sourced, trace_trimmed
 from lakelog.log.stored_rows import Span
@@ -99,6 +99,44 @@ def test_a_batch_row_names_a_source_whose_entries_get_trimmed():
     appends = build_appends([(0, 2, {"source": "kafka orders"})])
     (load,) = trace_trimmed([Load("b", None, None, [], None, None, 2, {})], appends.rows)
     assert (load.source, list_sourced(appends, 0)) == ("kafka orders", [Span(0, 2)])
+
+
+def test_kept_records_are_traced_to_their_own_file():
+    (row,) = build_appends([(0, 5, {"directory": "/in/", "files": [["1.csv", 2], ["2.csv", 3]]})]).rows
+    entries = [SimpleNamespace(is_file=True, name=f"{number}.csv", checksum=f"digest {number}") for number in (1, 2)]
+    appends = SimpleNamespace(batches={"b": [row]}, get_entries=lambda batch: entries)
+    assert map_file_spans(appends, {("2.csv", "digest 2")}) == {Gap(0, 2, 5): "digest 2"}
+
+
+@pytest.mark.long
+def test_a_file_that_is_put_back_replaces_its_kept_rows_but_no_direct_append(lake, clock, tmp_path):
+    project = Project(lake, tmp_path / "in")
+    project.load("day1.csv", "1,1,a,10", "3,1,c,30")
+    project.topic.append([{"id": 3, "line": 1, "email": "x", "amount": 33}])
+    clock.tick(1000)
+    project.load("day2.csv", "2,1,b,20")
+    archived = (project.folder / "day1.csv").rename(tmp_path / "day1.csv")
+    project.source["select"] = CENTS
+    project.backfill(lost_rows="keep")
+    assert project.read() == [(1, 10), (2, 2000), (3, 33)]
+
+    clock.tick(1000)
+    archived.rename(project.folder / "day1.csv")
+    project.backfill()
+    assert project.read() == [(1, 1000), (2, 2000), (3, 33)]
+
+
+@pytest.mark.long
+def test_a_direct_correction_survives_under_a_later_partial_update(lake, clock, tmp_path):
+    project = Project(lake, tmp_path / "in", source={"partial": True})
+    project.load("day1.csv", "1,1,typo,10")
+    project.topic.append([{"id": 1, "line": 1, "email": "right", "amount": 10}])
+    clock.tick(1000)
+    (project.folder / "day2.csv").write_text("id,amount\n1,11\n")
+    project.run()
+    project.section["value"] = "line STRING, email STRING, amount BIGINT"
+    assert project.backfill().kept == 1
+    assert project.read("email, amount") == [("right", 11)]
 
 
 @pytest.mark.long
