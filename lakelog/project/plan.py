@@ -14,6 +14,8 @@ from lakelog.model.text import hints_for_topic
 from lakelog.project.differences import require_upstream
 from lakelog.project.settings import Settings
 from lakelog.publishing import target
+from lakelog.quality import suite_loader
+from lakelog.quality.suites import STAGES
 from lakelog.sources import loaded_with, rehearsal
 from lakelog.sources.checkouts import keep_identities
 from lakelog.sources.kafka.source import KafkaSource
@@ -66,6 +68,11 @@ def _try_sources(lake: LakeContext, settings: Settings, change: TopicChange, cha
     topic = None if change.action in (CREATE, BACKFILL) else lake.open_registered(name)
     log = describe_planned_log(lake, name, settings.topics[name], change.action)
     sources = settings.sources[name] if topic is None else keep_identities(topic, settings.sources[name])
+    try:
+        for stage in STAGES:
+            suite_loader.load_gate_suite(log, stage)
+    except LakelogError as error:
+        errors.append(str(error))
     for source in sources:
         try:
             rehearsal.check_code(lake.spark, source)
