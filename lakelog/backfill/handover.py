@@ -18,19 +18,30 @@ from lakelog.api.binding.context import TopicContext
 from lakelog.api.operations.appending.append import append_prepared
 from lakelog.backfill.lost_input import LostInput
 from lakelog.backfill.lost_periods import CHANGE
-from lakelog.backfill.lost_rows import Gap, label_gaps, list_file_spans, map_file_spans, mark_gaps, select_lost_rows
+from lakelog.backfill.lost_rows import (
+    Gap,
+    label_gaps,
+    list_file_spans,
+    map_file_spans,
+    mark_gaps,
+    select_cleaned,
+    select_lost_rows,
+)
 from lakelog.checks.check import Checklist
 from lakelog.errors import InvalidRequest
 from lakelog.ingest.inputs.opening import FileOptions
 from lakelog.ingest.inputs.tabular import flatten_type, flatten_types
+from lakelog.ingest.staging.examples import find_affected
 from lakelog.latest.erasure.erased_inputs import read_positions
 from lakelog.latest.fresh import TopicState, read_fresh_rows, read_topic_state
+from lakelog.latest.history import find_removed_ranges
 from lakelog.latest.soft_deletes import find_flag, is_soft
 from lakelog.log.append import AppendOptions
 from lakelog.log.loads import Appends
 from lakelog.maintenance.transfer import copy, reshape
 from lakelog.model import acceptance, derived
 from lakelog.model.equality import build_comparable_sql
+from lakelog.model.hazards import Affected
 from lakelog.model.mapping import RowMapping
 from lakelog.model.spark_functions import F
 from lakelog.storage import frames, tables
@@ -120,6 +131,20 @@ class Handover:
             counts = rows.selectExpr("count_if(NOT tombstone)", "count_if(tombstone)", "min(problem)").collect()[0]
         problem = counts[2] and counts[2].replace("\t", ": ")
         return Pending(rows, counts[0], counts[1], problem, is_exact and not self._lost.untraced)
+
+    def find_returning(self, *, has_same_mapping: bool) -> Affected:
+        """Find the keys that the live topic may have lost to a delete of which only the gap is left.
+
+        Cost: none unless a gap has lost records. Otherwise a join of the keys of both latest tables.
+        """
+        removed = find_removed_ranges(self._state)
+        gaps = select_cleaned(self._lost.certain_gaps, self._lost.leading_gaps, removed)
+        if not gaps or self._old.types.key != self._new.types.key:
+            return Affected()
+        rows = self._read_new_rows(has_same_mapping=has_same_mapping).filter("NOT (new_tombstone OR is_unseen)")
+        known = read_fresh_rows(self._old, self._state).select("key")
+        with tables.translate_errors(self._old.name):
+            return find_affected(rows.selectExpr("new_key AS key").join(known, "key", "left_anti"))
 
     def copy_latest(self, pending: Pending) -> int:
         """Append the result of `find_pending`, and return the number of records."""

@@ -137,10 +137,10 @@ def count_lost_in_reload(
     """
     appends = Appends(log)
     # A dump or a table of current rows makes up for its earlier loads with every row, but not with every period.
-    partial = [
-        (source, item._replace(has_all_rows=item.has_all_rows and item.files is None and item.read_records is None))
-        for source, item in remainders
-    ]
+    partial = []
+    for source, item in remainders:
+        is_complete = item.has_all_rows and item.files is None and item.read_records is None
+        partial.append((source, item._replace(has_all_rows=is_complete, has_all_input=False)))
     gaps = list_gaps(scan_log_end(log).ends(), appends, partial, lost_files)
     if not any(item.read_records for _, item in remainders):
         # Of a stream's records, only the last of each key that it has lost is copied.

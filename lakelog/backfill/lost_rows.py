@@ -41,6 +41,7 @@ def list_gaps(
 ) -> list[Gap]:
     """List the parts of the log that neither a file nor a source of current rows accounts for. No I/O."""
     complete = {name for source, remainder in remainders if remainder.has_all_rows for name in source.identities}
+    complete |= {name for source, remainder in remainders if remainder.has_all_input for name in source.identities}
     present = {normalize_location(file.path) for _, remainder in remainders for file in remainder.files or ()}
     lost = {(file.name, file.content) for file in lost_files}
     # A copy and the log's retention erase which input records came from, so they may be those of any that is gone.
@@ -127,6 +128,15 @@ def _list_gaps_of_load(
         for part in row.file_ranges:
             if any(is_named(str(part.file), name) for name in gone):
                 yield Gap(part.partition, part.first, part.end)
+
+
+def select_cleaned(gaps: Iterable[Gap], leading: Iterable[Gap], removed: Mapping[int, int]) -> list[Gap]:
+    """Select the gaps that follow some of the sources' input, and from which a delete may have been cleaned. No I/O.
+
+    ``removed`` has the offset below which each partition may have lost records.
+    """
+    starts = {gap.partition: gap.end for gap in leading}
+    return [gap for gap in gaps if starts.get(gap.partition, 0) < gap.end and gap.first < removed.get(gap.partition, 0)]
 
 
 def join_adjacent(gaps: Iterable[Gap]) -> list[Gap]:

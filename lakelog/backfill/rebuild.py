@@ -29,6 +29,7 @@ from lakelog.log.loads import Appends
 from lakelog.metadata import snapshot_registry, verdicts
 from lakelog.metadata.progress import read_progress
 from lakelog.metadata.tail import scan_log_end
+from lakelog.model.hazards import Affected
 from lakelog.model.hints import spell_command, spell_option
 from lakelog.model.names import TableRef
 from lakelog.model.results import FAILED, Verdict
@@ -160,7 +161,10 @@ class Rebuild(Successor):
         kept = 0
         dropped = 0
         if state is not None:
-            _, dropped = self.hand_over_latest(open_handover(new), new, lost, changes)
+            handover = open_handover(new)
+            _, dropped = self.hand_over_latest(handover, new, lost, changes)
+            if self.options.lost_rows != DROP:
+                self._require_none_returning(handover.find_returning(has_same_mapping=not changes.reasons))
             kept = self._count_kept(new) if keeps else 0
         self.audit(new)
         differences = self.compare(new)
@@ -246,6 +250,16 @@ class Rebuild(Successor):
             entries = snapshot_registry.filter_visible(snapshot_registry.read_entries(live.spark, live.root, live.uuid))
             if names := [entry.name or entry.id.text for entry in entries if entry.copy is None]:
                 self.warn(f"This catalog cannot rename tables, so an undo will lack {format_names(names)}.")
+
+    def _require_none_returning(self, keys: Affected) -> None:
+        """Stop at keys that may have been deleted, or may be rows that the section no longer leaves out."""
+        if keys.count:
+            self.require_confirmed(
+                f"it would gain {format_count(keys.count, 'key')} from input that was loaded long ago, such as"
+                f" {'; '.join(keys.examples)}. A direct append or a file that is gone may have deleted them, and the"
+                " tombstones have expired. To keep such keys out, delete them from the live topic again.",
+                name=MAY_RETURN,
+            )
 
     def _require_none_left_out(self, lost: LostInput) -> None:
         """Stop if the section now leaves out a loaded file. Its rows would be kept like those of an archived one."""

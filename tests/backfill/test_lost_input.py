@@ -5,9 +5,16 @@ from types import SimpleNamespace
 
 import pytest
 
-from lakelog import Refused
+from lakelog import InvalidConfig, Refused
 from lakelog.api.binding.access import get_context
-from lakelog.backfill.lost_rows import Gap, list_copied_appends, list_untraced, map_file_spans
+from lakelog.backfill.lost_rows import (
+    Gap,
+    list_copied_appends,
+    list_gaps,
+    list_untraced,
+    map_file_spans,
+    select_cleaned,
+)
 from lakelog.log.ledger import LedgerEntry, SourceToken
 from lakelog.log.sourced_offsets import list_sourced, trace_trimmed
 from lakelog.log.stored_rows import Span
@@ -17,6 +24,7 @@ from lakelog.model.loads import BatchRow, Load
 from lakelog.sources import loaded_with
 from lakelog.sources.configured import parse_source
 from lakelog.sources.kafka import offsets
+from lakelog.sources.remainder import Remainder
 from tests.backfill.project import Project
 from tests.compaction.topics import DAY
 
@@ -106,6 +114,62 @@ def test_kept_records_are_traced_to_their_own_file():
     entries = [SimpleNamespace(is_file=True, name=f"{number}.csv", checksum=f"digest {number}") for number in (1, 2)]
     appends = SimpleNamespace(batches={"b": [row]}, get_entries=lambda batch: entries)
     assert map_file_spans(appends, {("2.csv", "digest 2")}) == {Gap(0, 2, 5): "digest 2"}
+
+
+def test_only_a_cleaned_gap_behind_other_input_can_hide_a_delete():
+    gaps = [Gap(0, 0, 2), Gap(0, 4, 5), Gap(0, 8, 9), Gap(1, 4, 5)]
+    assert select_cleaned(gaps, leading=gaps[:1], removed={0: 7}) == [Gap(0, 4, 5)]
+
+
+@pytest.mark.parametrize(("has_all_input", "gaps"), [(True, []), (False, [Gap(0, 0, 2)])])
+def test_the_loads_of_a_table_with_all_its_input_are_no_gaps(has_all_input, gaps):
+    source = parse_source({"table": "/events"}, "source", "/")
+    rows = build_appends([(0, 2, {})]).rows
+    load = Load("b", None, source.identity, [], None, None, 2, {})
+    appends = SimpleNamespace(
+        rows=rows, entries=[], batches={"b": rows}, list_loads=lambda: [load], get_entries=lambda batch: []
+    )
+    assert list_gaps({0: 2}, appends, [(source, Remainder(has_all_input=has_all_input))], []) == gaps
+
+
+def drop_tests(rows):
+    return rows.filter("email != 'test'")
+
+
+@pytest.mark.long
+def test_a_new_transform_filters_rows_that_a_table_still_has(lake, tmp_path):
+    events = str(tmp_path / "events")
+    rows = lake.spark.createDataFrame(
+        [(1, 1, "a", 10), (2, 1, "test", 20)], "id BIGINT, line INT, email STRING, amount BIGINT"
+    )
+    rows.coalesce(1).write.format("delta").save(events)
+    source = {"table": events, "removed_rows": "ignore"}
+    project = Project(lake, tmp_path / "unused", sources=[source])
+    project.run()
+    source["transform"] = drop_tests
+    project.backfill()
+    assert project.read() == [(1, 10)]
+
+    project.section["settings"]["quality.suites"] = str(tmp_path / "suits")
+    with pytest.raises(InvalidConfig, match="there is no such folder"):
+        lake.apply(project.config, dry_run=True)
+
+
+@pytest.mark.long
+def test_a_key_does_not_return_because_its_direct_delete_has_expired(lake, clock, tmp_path):
+    project = Project(lake, tmp_path / "in")
+    project.load("day1.csv", "1,1,a,10", "2,1,b,20")
+    delete = [{"key": {"id": 2}, "tombstone": True}]
+    project.topic.append(delete)
+    for day in (2, 3, 4):
+        clock.tick(30 * DAY)
+        project.load(f"day{day}.csv", f"1,1,a,1{day}")
+
+    stop = project.stop(Refused)
+    assert (stop.name, "id=2" in str(stop)) == ("INPUT_MAY_RETURN", True)
+    project.topic.append(delete)
+    project.backfill()
+    assert project.read() == [(1, 14)]
 
 
 @pytest.mark.long

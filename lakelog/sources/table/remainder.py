@@ -24,7 +24,7 @@ from lakelog.sources.table.actions import list_added_files
 from lakelog.sources.table.commits import Commit, Kind, classify_commits, needs_load, read_commits
 from lakelog.sources.table.deliveries import describe_table, describe_versions, read_by_version
 from lakelog.sources.table.guesses import is_guess
-from lakelog.sources.table.lineage import EXTRA_HISTORY, is_same_table
+from lakelog.sources.table.lineage import EXTRA_HISTORY, get_table_id, is_same_table
 from lakelog.sources.table.position import find_consumed_version, find_position, find_start, read_last_entry
 from lakelog.sources.table.restores import list_loaded_versions
 from lakelog.sources.table.reverted import drop_reverted_events, list_reverted_versions
@@ -63,13 +63,31 @@ def find_table_remainder(topic: TopicContext, source: TableSettings) -> Remainde
     if is_unordered and source.starting_version is None and handover.start is None:
         handover = handover._replace(start=_plan_replay(topic, source))
     deletes_keys = source.removed_rows == DELETE and not is_guess(source, properties)
+    has_all_rows = deletes_keys and source.transform is None
     return Remainder(
-        has_all_rows=deletes_keys and source.transform is None,
+        has_all_rows=has_all_rows,
+        has_all_input=not has_all_rows and source.starting_version is None and _has_only_appends(topic, source),
         read_records=lambda: read_records(topic, source, {place["version"] for place in skipped.values()}),
         warnings=[*warnings, *handover.warnings],
         skipped=skipped,
         start=handover.start,
     )
+
+
+def _has_only_appends(topic: TopicContext, source: TableSettings) -> bool:
+    """Return whether the table is the one that the topic has read, and its whole history has removed no row."""
+    last = read_last_entry(topic, source)
+    if last is None:
+        return False
+    try:
+        with run_foreign_query(topic.spark):
+            table_id = tables.read_detail(topic.spark, source.ref)["id"]
+        commits = read_commits(topic.spark, source.ref, MAX_REPLAYED_COMMITS)
+    except LakelogError:
+        # A source that cannot be read is reported by the backfill's load.
+        return False
+    is_whole = table_id == get_table_id(last) and 0 in commits
+    return is_whole and not any(commit.may_remove_rows for commit in commits.values())
 
 
 def _plan_handover(topic: TopicContext, source: TableSettings, skipped: Collection[str]) -> Handover:
