@@ -30,7 +30,7 @@ from lakelog.metadata import snapshot_registry, verdicts
 from lakelog.metadata.progress import read_progress
 from lakelog.metadata.tail import scan_log_end
 from lakelog.model.hazards import Affected
-from lakelog.model.hints import spell_command, spell_option
+from lakelog.model.hints import locate_source_option, spell_command, spell_option
 from lakelog.model.names import TableRef
 from lakelog.model.results import FAILED, Verdict
 from lakelog.model.results.backfills import Backfilled, RowDifferences
@@ -166,6 +166,8 @@ class Rebuild(Successor):
             if self.options.lost_rows != DROP:
                 self._require_none_returning(handover.find_returning(has_same_mapping=not changes.reasons))
             kept = self._count_kept(new) if keeps else 0
+            if kept and self.options.lost_rows is None:
+                self._require_removals_judged(lost, kept)
         self.audit(new)
         differences = self.compare(new)
         self._review_keys(live, new, changes, differences)
@@ -250,6 +252,20 @@ class Rebuild(Successor):
             entries = snapshot_registry.filter_visible(snapshot_registry.read_entries(live.spark, live.root, live.uuid))
             if names := [entry.name or entry.id.text for entry in entries if entry.copy is None]:
                 self.warn(f"This catalog cannot rename tables, so an undo will lack {format_names(names)}.")
+
+    def _require_removals_judged(self, lost: LostInput, kept: int) -> None:
+        """Stop if kept rows may be ones that a table has deleted. The new topic starts behind that version."""
+        if versions := [item.unjudged_removal for _, item in lost.remainders if item.unjudged_removal]:
+            # It has those rows, and a run may delete them.
+            side_topics.discard(self.lake.table, self.name, staged=True)
+            raise Refused(
+                f"{self.name} has {format_count(kept, 'record')} that no source can deliver again, and has yet to load"
+                f" {format_names(versions)}, which may have deleted them.",
+                effect=UNCHANGED,
+                fix=f"Run the topic, or set {locate_source_option('removed_rows', 'delete', 'ignore')}. Then run"
+                f" {self.spell_repeat()}. To keep them regardless, run {self.spell_repeat(lost_rows=KEEP)}.",
+                name=INPUT_LOST,
+            )
 
     def _require_none_returning(self, keys: Affected) -> None:
         """Stop at keys that may have been deleted, or may be rows that the section no longer leaves out."""

@@ -18,6 +18,7 @@ class Remainder(NamedTuple):
     Attributes:
         has_all_rows: A first load gives the whole current table, so the source's earlier loads are not needed.
         has_all_input: It still has all that it has ever delivered, as a table that has only had appends does.
+        unjudged_removal: A waiting version whose removed rows a run may take for deletes, or for trimmed events.
         files: Each `File` that a first load would read, or None if the source has no files.
         reverted_files: The ledger entries of the reverted files that are among ``files``, or may be put back.
         read_records: Returns the records of a first load, as the rows of a `Request` in the topic's
@@ -29,6 +30,7 @@ class Remainder(NamedTuple):
 
     has_all_rows: bool = False
     has_all_input: bool = False
+    unjudged_removal: str | None = None
     files: Sequence[Any] | None = None
     reverted_files: Sequence[LedgerEntry] = ()
     read_records: Callable[[], DataFrame] | None = None

@@ -25,6 +25,7 @@ from lakelog.sources import loaded_with
 from lakelog.sources.configured import parse_source
 from lakelog.sources.kafka import offsets
 from lakelog.sources.remainder import Remainder
+from lakelog.sources.table.remainder import find_unjudged_removal
 from tests.backfill.project import Project
 from tests.compaction.topics import DAY
 
@@ -132,8 +133,40 @@ def test_the_loads_of_a_table_with_all_its_input_are_no_gaps(has_all_input, gaps
     assert list_gaps({0: 2}, appends, [(source, Remainder(has_all_input=has_all_input))], []) == gaps
 
 
+@pytest.mark.parametrize(
+    ("options", "consumed", "version"),
+    [({}, 1, "/t@v2"), ({}, 2, None), ({"removed_rows": "ignore"}, 1, None), ({"delete_when": "gone"}, 1, None)],
+)
+def test_only_a_run_can_judge_a_waiting_removal_without_a_setting(options, consumed, version):
+    commits = {number: SimpleNamespace(version=number, may_remove_rows=number == 2) for number in range(4)}
+    source = parse_source({"table": "/t", **options}, "source", "/")
+    assert find_unjudged_removal(source, commits, consumed) == version
+
+
 def drop_tests(rows):
     return rows.filter("email != 'test'")
+
+
+@pytest.mark.long
+@pytest.mark.parametrize(
+    "options", [{}, {"removed_rows": "delete", "transform": drop_tests}], ids=["unset", "transform"]
+)
+def test_a_row_that_a_table_has_deleted_since_the_last_run_is_not_kept(lake, tmp_path, options):
+    table = f"delta.`{tmp_path}/current`"
+    lake.spark.sql(
+        f"CREATE TABLE {table} USING delta TBLPROPERTIES (delta.enableChangeDataFeed = true) AS"
+        " SELECT id, 1 AS line, 'a' AS email, id * 10 AS amount FROM range(1, 3, 1, 1)"
+    )
+    lake.spark.sql(f"UPDATE {table} SET amount = 11 WHERE id = 1")
+    project = Project(lake, tmp_path / "unused", sources=[{"table": f"{tmp_path}/current", **options}])
+    project.run()
+    lake.spark.sql(f"DELETE FROM {table} WHERE id = 2")
+
+    if not options:
+        assert "current@v2, which may have deleted them" in str(project.stop(Refused))
+        project.run()
+    project.backfill()
+    assert project.read() == [(1, 11)]
 
 
 @pytest.mark.long

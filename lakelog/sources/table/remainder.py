@@ -26,6 +26,7 @@ from lakelog.sources.table.deliveries import describe_table, describe_versions, 
 from lakelog.sources.table.guesses import is_guess
 from lakelog.sources.table.lineage import EXTRA_HISTORY, get_table_id, is_same_table
 from lakelog.sources.table.position import find_consumed_version, find_position, find_start, read_last_entry
+from lakelog.sources.table.removals import has_updates
 from lakelog.sources.table.restores import list_loaded_versions
 from lakelog.sources.table.reverted import drop_reverted_events, list_reverted_versions
 from lakelog.sources.table.settings import DELETE, TableSettings
@@ -46,7 +47,7 @@ MAX_REPLAYED_COMMITS = 10_000
 
 
 def find_table_remainder(topic: TopicContext, source: TableSettings) -> Remainder:
-    """Offer the table's rows. Only a table of events, or a transform, can lose a row without deleting its key."""
+    """Offer the table's rows. Only a table of events can lose a row without deleting its key."""
     properties = topic.properties
     skipped, warnings = list_reverted_versions(topic, source, read_skipped(properties, source.identity))
     handover = Handover()
@@ -63,10 +64,12 @@ def find_table_remainder(topic: TopicContext, source: TableSettings) -> Remainde
     if is_unordered and source.starting_version is None and handover.start is None:
         handover = handover._replace(start=_plan_replay(topic, source))
     deletes_keys = source.removed_rows == DELETE and not is_guess(source, properties)
-    has_all_rows = deletes_keys and source.transform is None
+    commits, consumed = ({}, -1) if deletes_keys else _read_own_history(topic, source)
+    has_only_appends = 0 in commits and not any(commit.may_remove_rows for commit in commits.values())
     return Remainder(
-        has_all_rows=has_all_rows,
-        has_all_input=not has_all_rows and source.starting_version is None and _has_only_appends(topic, source),
+        has_all_rows=deletes_keys,
+        has_all_input=has_only_appends and source.starting_version is None,
+        unjudged_removal=find_unjudged_removal(source, commits, consumed),
         read_records=lambda: read_records(topic, source, {place["version"] for place in skipped.values()}),
         warnings=[*warnings, *handover.warnings],
         skipped=skipped,
@@ -74,20 +77,27 @@ def find_table_remainder(topic: TopicContext, source: TableSettings) -> Remainde
     )
 
 
-def _has_only_appends(topic: TopicContext, source: TableSettings) -> bool:
-    """Return whether the table is the one that the topic has read, and its whole history has removed no row."""
+def _read_own_history(topic: TopicContext, source: TableSettings) -> tuple[dict[int, Commit], int]:
+    """Return the table's commits and the last version that the topic has read. No commits if it has read another."""
     last = read_last_entry(topic, source)
-    if last is None:
-        return False
     try:
         with run_foreign_query(topic.spark):
-            table_id = tables.read_detail(topic.spark, source.ref)["id"]
-        commits = read_commits(topic.spark, source.ref, MAX_REPLAYED_COMMITS)
+            if last is None or tables.read_detail(topic.spark, source.ref)["id"] != get_table_id(last):
+                return {}, -1
+        return read_commits(topic.spark, source.ref, MAX_REPLAYED_COMMITS), TableVersion.of(last).version
     except LakelogError:
         # A source that cannot be read is reported by the backfill's load.
-        return False
-    is_whole = table_id == get_table_id(last) and 0 in commits
-    return is_whole and not any(commit.may_remove_rows for commit in commits.values())
+        return {}, -1
+
+
+def find_unjudged_removal(source: TableSettings, commits: Mapping[int, Commit], consumed: int) -> str | None:
+    """Name a waiting version that removes rows, if only a run would decide whether that deletes their keys."""
+    waiting = [commit for version, commit in commits.items() if version > consumed and commit.may_remove_rows]
+    if source.assumes_events:
+        waiting = [commit for commit in waiting if commit.deletes_rows and has_updates(commits.values())]
+    elif source.has_events:
+        return None
+    return source.name_version(waiting[0].version) if waiting else None
 
 
 def _plan_handover(topic: TopicContext, source: TableSettings, skipped: Collection[str]) -> Handover:
