@@ -10,8 +10,7 @@ from lakelog.model.equality import build_comparable_sql
 from lakelog.model.names import quote_identifier
 from lakelog.model.results.backfills import RowDifferences
 from lakelog.model.spark_functions import F
-from lakelog.publishing.changes import MAX_FILTERED_CHANGES
-from lakelog.publishing.selection import build_key_hash_sql
+from lakelog.publishing.changes import MAX_FILTERED_CHANGES, build_key_hash_sql
 from lakelog.storage import frames
 
 if TYPE_CHECKING:

@@ -91,7 +91,7 @@ class Changes:
                 ranges = {key.path: find_ranges(totals[index], 1) for index, key in enumerate(ordered, 1)}
                 can_broadcast = totals["fits"] and totals[0] <= limits.BROADCAST_MAX_ROWS
                 return cls(rows, keys, totals[0], None, ranges, has_null=totals[-1], can_broadcast=can_broadcast)
-        key_hash = _build_hash_sql([key.path for key in keys])
+        key_hash = build_key_hash_sql([key.path for key in keys])
         size = f"{build_size_sql('', schema)} AS _lakelog_size"
         found = rows.selectExpr(key_hash, *[key.encoded for key in ordered], size, has_null).collect()
         ranges = {key.path: find_ranges(row[index] for row in found) for index, key in enumerate(ordered, 1)}
@@ -130,8 +130,8 @@ class Changes:
         """
         hashes = self.hashes
         if hashes is None:
-            hashes = self.rows.selectExpr(_build_hash_sql([key.path for key in self.keys])).toArrow()[0].to_pylist()
-        return build_bitmap_filter(_build_hash_sql(key_sql), hashes)
+            hashes = self.rows.selectExpr(build_key_hash_sql([key.path for key in self.keys])).toArrow()[0].to_pylist()
+        return build_bitmap_filter(build_key_hash_sql(key_sql), hashes)
 
     def narrow(self, log: TopicLog, rows: DataFrame, key_sql: Sequence[str]) -> DataFrame:
         """Keep the rows of a table that have a changed key, and few others. Very many changes shuffle the table."""
@@ -139,9 +139,9 @@ class Changes:
         if plans.choose(log, Plan.NARROW_BY_LITERAL, if_cheaper=self.hashes is not None):
             return rows.filter(self.build_hash_filter(key_sql))
         plans.record(Plan.NARROW_BY_JOIN)
-        hashes = self.rows.selectExpr(f"{_build_hash_sql([key.path for key in self.keys])} AS _lakelog_hash")
+        hashes = self.rows.selectExpr(f"{build_key_hash_sql([key.path for key in self.keys])} AS _lakelog_hash")
         hashes = joins.hint_batch(hashes, can_broadcast=self.count <= limits.BROADCAST_MAX_ROWS)
-        return rows.join(hashes, F.expr(f"_lakelog_hash = {_build_hash_sql(key_sql)}"), "left_semi")
+        return rows.join(hashes, F.expr(f"_lakelog_hash = {build_key_hash_sql(key_sql)}"), "left_semi")
 
 
 def _build_total_bytes_sql(schema: StructType) -> str:
@@ -152,5 +152,6 @@ def _build_total_bytes_sql(schema: StructType) -> str:
     return f"sum({build_size_sql('', schema)} + {len(types) * FIELD_BYTES})"
 
 
-def _build_hash_sql(key_sql: Sequence[str]) -> str:
+def build_key_hash_sql(key_sql: Sequence[str]) -> str:
+    """Build the hash by which a filter knows a key."""
     return f"xxhash64({', '.join(key_sql)})"

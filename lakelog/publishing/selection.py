@@ -19,7 +19,7 @@ from lakelog.model import limits
 from lakelog.model.targets import HISTORY
 from lakelog.publishing import columns, new_versions, periods, restored, rows
 from lakelog.publishing.attempt import Attempt
-from lakelog.publishing.changes import Changes
+from lakelog.publishing.changes import Changes, build_key_hash_sql
 from lakelog.storage import joins, tables
 from lakelog.storage.local_tables import scan_files
 from lakelog.storage.statement import plan_once
@@ -49,11 +49,6 @@ def read_changes(attempt: Attempt) -> Changes | None:
     except (Damaged, NotFound):
         # That version has been vacuumed. The comparison reports any real damage.
         return None
-
-
-def build_key_hash_sql(key_sql: Sequence[str]) -> str:
-    """Build the hash by which a preview tells the publish a key."""
-    return f"xxhash64({', '.join(key_sql)})"
 
 
 def _read_previewed(attempt: Attempt, hashes: Sequence[int]) -> Changes | None:
