@@ -15,6 +15,7 @@ from lakelog.backfill.load_order import LoadOrder
 from lakelog.backfill.lookups import may_read_lookup
 from lakelog.backfill.lost_input import MAX_NAMES, LostInput, format_names
 from lakelog.backfill.mapping_changes import MappingChanges, find_changes
+from lakelog.backfill.older_files import mark_older_files
 from lakelog.backfill.previewed_files import list_taken_back
 from lakelog.backfill.staging import Definition
 from lakelog.backfill.successor import DROP, INPUT_LOST, KEEP, UNCHANGED, Successor
@@ -128,6 +129,7 @@ class Rebuild(Successor):
         assert self.end is not None
         if state is not None:
             self.require_released(live)
+        self.sources = [mark_older_files(live, source) for source in self.sources]
         lost = LostInput(self.lake.open_topic(self.name), live, self.end, self.sources)
         changes = find_changes(live, self.sources)
         definition = staging.define(self.lake, self.name, self.declared, live, has_same_mapping=not changes.reasons)

@@ -5,7 +5,7 @@ from __future__ import annotations
 import functools
 import re
 from collections.abc import Collection, Iterator, Mapping, Sequence
-from dataclasses import asdict, dataclass
+from dataclasses import asdict, dataclass, field
 from typing import Any, TypeVar
 
 from lakelog.errors import InvalidConfig
@@ -36,6 +36,7 @@ class RowMapping:
         preset: ``dms`` for files written by AWS Database Migration Service.
         partial: An absent column keeps the key's current value.
         ignore_nulls: So does a NULL. Implies ``partial``.
+        optional: Input columns that are NULL if a table lacks them. Only a backfill sets this, for older files.
     """
 
     select: tuple[str, ...] = ()
@@ -44,6 +45,7 @@ class RowMapping:
     preset: str | None = None
     partial: bool = False
     ignore_nulls: bool = False
+    optional: tuple[str, ...] = field(default=(), repr=False)
 
     @classmethod
     def of(

@@ -37,6 +37,8 @@ if TYPE_CHECKING:
 CODE = "code"
 # The part of the record that has, by source, the options that load again only once the user has accepted that.
 REPLACED = "replaced"
+# The part that has the sources which an undo has taken back, each with any flags that only the backfill gave it.
+UNDONE = "undone"
 # Further definitions of a source would not change any verdict. The oldest is always kept.
 MAX_DEFINITIONS = 5
 PATTERN_OPTIONS = ("date_format", "timestamp_format")
@@ -107,6 +109,10 @@ def extend_record(context: TopicContext, sources: Sequence[Source]) -> dict[str,
     record = LOADED_WITH.read(context.properties, context.name)
     definitions: dict[str, list[_Definition]] = record.get("sources", {})
     changed = {}
+    undone = [source for source in sources if _is_undone(record, source)]
+    for source in undone:
+        require_current(context, source)
+        del record[UNDONE][source.identity]
     for source in sources:
         options = describe_options(source)
         known = definitions.get(source.identity)
@@ -117,7 +123,7 @@ def extend_record(context: TopicContext, sources: Sequence[Source]) -> dict[str,
         if differences or _compare(str(source), options, last):
             changed[source.identity] = (source, options)
     if not changed:
-        return {}
+        return {LOADED_WITH: json.dumps(record)} if undone else {}
     size = _measure_log(context)
     is_complete = record.get("is_complete", size == 0)
     for identity, (source, options) in changed.items():
@@ -153,12 +159,28 @@ def record_replaced(outgoing: Mapping[str, str], incoming: Mapping[str, str], *,
     return {LOADED_WITH: json.dumps({**record, REPLACED: replaced})} if replaced else {}
 
 
+def record_undone(properties: Mapping[str, str], undone: Mapping[str, Mapping[str, bool]]) -> dict[str, str]:
+    """Return the property for a topic that an undo brings back, and in which some sources must not load as they do."""
+    record = LOADED_WITH.read(properties)
+    return {LOADED_WITH: json.dumps({**record, UNDONE: undone})} if undone else {}
+
+
+def _is_undone(record: Mapping[str, Any], source: Source) -> bool:
+    flags = record.get(UNDONE, {}).get(source.identity)
+    return flags is not None and all(bool(getattr(source, name)) == value for name, value in flags.items())
+
+
 def require_current(context: TopicContext, source: Source) -> None:
     """Raise `InvalidConfig` if a source has a definition that a backfill, its undo or a new hash has replaced.
 
     ``apply`` cannot end this stop, because an outdated checkout may run it before each load.
     """
     record = LOADED_WITH.read(context.properties, context.name)
+    if _is_undone(record, source):
+        flags = record[UNDONE][source.identity]
+        words = [f"{name} = {format_value(value)} on" for name, value in flags.items()] or ["the source"]
+        problem = f"{' '.join(words)} {source} came with a backfill that was undone"
+        _require_accepted(context, problem, [source.identity, flags])
     replaced = record.get(REPLACED, {}).get(source.identity)
     if not replaced:
         return
@@ -168,8 +190,13 @@ def require_current(context: TopicContext, source: Source) -> None:
     if not differences or not _is_among(options, replaced):
         return
     # An acceptance covers only this step back, and none after a later backfill or edit.
-    step = json.dumps([context.uuid, source.identity, known[-1:], options], sort_keys=True)
-    hazard = Hazard("; ".join(item.describe() for item in differences), kind=REPLACED_MAPPING, binding=Binding(step))
+    problem = "; ".join(item.describe() for item in differences)
+    _require_accepted(context, problem, [source.identity, known[-1:], options])
+
+
+def _require_accepted(context: TopicContext, problem: str, step: Sequence[Any]) -> None:
+    binding = Binding(json.dumps([context.uuid, *step], sort_keys=True))
+    hazard = Hazard(problem, kind=REPLACED_MAPPING, binding=binding)
     if hazard.kind in context.config.names(ALLOWED_HAZARDS) or is_accepted(context, hazard):
         return
     ids = [hazard.build_id()]
@@ -187,6 +214,11 @@ def require_current(context: TopicContext, source: Source) -> None:
 def _count_hiding(options: Mapping[str, Any]) -> int:
     """Count the columns that ``select`` hashes or encrypts."""
     return sum(bool(HIDING_FUNCTION.search(item)) for item in options.get("select", ()))
+
+
+def list_recorded(context: TopicContext, source: Source) -> list[dict[str, Any]]:
+    """List the options with which a source has been loaded, oldest first."""
+    return _list_options(LOADED_WITH.read(context.properties, context.name), source.identity)
 
 
 def _list_options(record: Mapping[str, Any], identity: str) -> list[dict[str, Any]]:

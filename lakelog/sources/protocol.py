@@ -134,7 +134,8 @@ class Source(ABC):
         """Return what determines the source's behavior, for the digest of a run's configuration."""
         if self.transform is not None:
             return replace(self, transform=None).describe_settings() | self.transform.describe_settings()
-        return {name: value for name, value in asdict(self).items() if name not in (TRANSFORM, "pinned", "checkout")}
+        left_out = (TRANSFORM, "pinned", "checkout", "older")
+        return {name: value for name, value in asdict(self).items() if name not in left_out}
 
     def describe_reading(self) -> dict[str, Any]:
         """Return the settings that decide which values the input's bytes stand for, without any secret."""

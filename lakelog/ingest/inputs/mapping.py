@@ -192,6 +192,9 @@ def _apply_conditions(
     kept = {name for name in aliases if name in referenced and name.lower() != aliases[name].lower()}
     table = table.rename({name: alias for name, alias in aliases.items() if name not in kept})
     declared |= {name: declared[aliases[name]] for name in kept if aliases[name] in declared}
+    if mapping.optional:
+        table, lacking = _add_optional_columns(table, mapping, declared)
+        auxiliary |= lacking
     earlier = [item for expression in mapping.computed for item in mapping.list_earlier(expression, table.columns)]
     read = _find_columns(table, mapping.where, mapping.delete_when, *mapping.computed, *earlier)
     formats = table.origin.formats
@@ -302,6 +305,25 @@ def _analyze(table: TabularInput, option: str, expression: str, earlier: Sequenc
             effect=NOTHING_WRITTEN,
             columns=list(table.columns),
         ) from error
+
+
+def _add_optional_columns(
+    table: TabularInput, mapping: RowMapping, declared: Mapping[str, DataType]
+) -> tuple[TabularInput, set[str]]:
+    """Add NULLs for the ``optional`` columns that a table lacks, and return their names."""
+    types = {name.lower(): data_type for name, data_type in declared.items()}
+    paths = [path for path in find_references(*mapping.select) if path[0].lower() in mapping.optional]
+    warnings = dict(table.origin.warnings)
+    lacking = set()
+    while paths and (path := _find_unresolved(table, mapping.select, paths)):
+        paths.remove(path)
+        name = path[0]
+        if name.lower() in map(str.lower, table.columns):
+            break
+        table = table.with_rows(table.rows.withColumn(name, F.lit(None).cast(types.get(name.lower(), "void"))))
+        warnings[f"Older files have no column {name}; the mapping read it as NULL."] = 0
+        lacking.add(name)
+    return replace(table, origin=replace(table.origin, warnings=warnings)), lacking
 
 
 def _add_absent_fields(

@@ -24,7 +24,7 @@ from lakelog.metadata.tail import read_log_end
 from lakelog.model.derived import records_times
 from lakelog.model.hazards import Hazard, apply_policy, is_accepted, is_reported, locate_hazard
 from lakelog.model.input_settings import ALLOWED_HAZARDS, CUT_FILE, HAZARD_POLICY, UNREAD_FOLDER
-from lakelog.model.mapping import DMS
+from lakelog.model.mapping import DMS, RowMapping
 from lakelog.model.results import Appended, Taken, TakenBatch
 from lakelog.model.text import format_count
 from lakelog.model.warning import log_warning, warn
@@ -473,9 +473,17 @@ def append_batch(
             token,
             listing.epoch,
             files=options,
-            mapping=source.mapping,
+            mapping=_choose_mapping(source, files, listing.plan),
             sync=bool(source.sync),
         )
+
+
+def _choose_mapping(source: DirectorySettings, files: Sequence[File], plan: Plan) -> RowMapping:
+    """Let older files lack a column. The last file must have them all, or a misspelt one would be NULL in every row."""
+    has_last = source.pinned is None and plan.new[-1] in files
+    if source.older is None or has_last or not source.older.names.issuperset(file.name for file in files):
+        return source.mapping
+    return replace(source.mapping, optional=source.older.columns)
 
 
 def _describe_part(source: DirectorySettings, load: Load, *, is_dated: bool) -> ledger.InputPart:

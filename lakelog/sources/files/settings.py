@@ -6,7 +6,7 @@ import fnmatch
 from abc import abstractmethod
 from collections.abc import Collection, Mapping, Sequence
 from dataclasses import dataclass, field
-from typing import Any, ClassVar
+from typing import Any, ClassVar, NamedTuple
 
 from lakelog.errors import InvalidConfig
 from lakelog.ingest.files.file_order import sort_paths
@@ -29,6 +29,13 @@ UNFINISHED_ENDS = (".tmp", ".part", ".partial", ".filepart", ".crdownload", "._c
 IMPLIED_OPTIONS = {"encoding": "utf-8", "quote": "double", "escapes": "none"}
 
 
+class OlderFiles(NamedTuple):
+    """The files that the topic from before a backfill has loaded, and the columns of ``select`` that they may lack."""
+
+    names: frozenset[str]
+    columns: tuple[str, ...]
+
+
 @dataclass(frozen=True)
 class DirectorySettings(FolderOptions, Source):
     """Which files of a directory to load, and how to read them.
@@ -39,6 +46,7 @@ class DirectorySettings(FolderOptions, Source):
         decode: How to decode files of messages, as in `Topic.append`.
         declared: The ledger keys of all the topic's sources, if this one is from lakelog.toml.
         pinned: The names of the only files to see. See `Source.pin`.
+        older: The files that may precede a column, during a backfill.
     """
 
     KIND: ClassVar[str] = "directory"
@@ -57,6 +65,7 @@ class DirectorySettings(FolderOptions, Source):
     transform: Transform | None = None
     pinned: frozenset[str] | None = field(default=None, compare=False, repr=False)
     checkout: str | None = field(default=None, compare=False, repr=False)
+    older: OlderFiles | None = field(default=None, compare=False, repr=False)
 
     def __post_init__(self) -> None:
         self._reject_with_transform({"decode, because it could lose the deletes of the messages": self.decode})
