@@ -39,6 +39,7 @@ from lakelog.model.toml_text import format_key, format_value
 from lakelog.model.topic_properties import ANCESTORS, PAUSED, PREFIX, RENAMED_KEYS
 from lakelog.recovery.revert.target import is_named
 from lakelog.sources import loaded_with
+from lakelog.sources.files.directory import DirectorySource
 from lakelog.storage import frames
 
 if TYPE_CHECKING:
@@ -76,6 +77,11 @@ class Undo(Successor):
         loaded_from = ledger.list_sources(earlier.log)
         brought = select_brought(lost.appends.entries, record.live_ends, loaded_from, self.sources)
         set_back = [*self._list_set_back(earlier), *list_source_changes(brought, loaded_from, self.sources)]
+        undone: dict[str, dict[str, bool]] = {row.source: {} for row in brought}
+        for source, syncs in self._list_sync_changes(earlier, lost, record):
+            undone[source.identity] = {"sync": syncs}
+            if bool(source.sync) == syncs:
+                set_back.append(f"sync = {format_value(not syncs)} on {source}")
         if set_back and self._has_unloaded_input(live, earlier, brought):
             raise Refused(
                 f"{self.name} has loaded new input, which the earlier topic has to load with its own section.",
@@ -84,6 +90,7 @@ class Undo(Successor):
                 name="RULE_CHANGED",
                 set_back=set_back,
             )
+        change_properties(earlier, loaded_with.record_undone(earlier.properties, undone))
         self._pass_on(live, earlier, lost)
         self._repeat_reverts(earlier, lost, record)
         if names := list_taken_back(earlier.log, lost, record.ends):
@@ -148,6 +155,20 @@ class Undo(Successor):
             else:
                 lines.append(f"{change.option} = {format_value(change.before)} on {change.source}")
         return lines
+
+    def _list_sync_changes(
+        self, earlier: TopicContext, lost: LostInput, record: Earlier
+    ) -> list[tuple[DirectorySource, bool]]:
+        """List the folders whose files only one of the topics took for dumps, each with whether the backfill did."""
+        folders = [source for source in self.sources if isinstance(source, DirectorySource)]
+        appends = Appends(earlier.log)
+        changes = []
+        for source in folders:
+            before = find_sync(appends, source.identities, record.ends)
+            after = find_sync(lost.appends, source.identities, record.live_ends)
+            if before is not None and after == (not before):
+                changes.append((source, not before))
+        return changes
 
     def _list_settings(self, earlier: TopicContext) -> list[str]:
         """List the earlier topic's settings, other than its order, for which the section has another value."""
@@ -253,6 +274,15 @@ class Undo(Successor):
         files = {(entry.name, entry.content) for entry in unknown if entry.name not in outdated}
         spans = list_file_spans(lost.appends, files)
         return join_adjacent([*gaps, *(span for span in spans if span.first < record.live_ends[span.partition])])
+
+
+def find_sync(appends: Appends, identities: Collection[str], ends: Sequence[int]) -> bool | None:
+    """Return whether a source's last load before these offsets was a dump, or None if it has no such load."""
+    for load in appends.list_loads():
+        is_earlier = any(first < ends[index] for index, (first, _) in load.offsets.items())
+        if is_earlier and load.source in identities and not load.reverted:
+            return appends.is_dump(load.id)
+    return None
 
 
 def select_brought(

@@ -206,7 +206,8 @@ GUESSED_KEY_COLUMNS = _declare(
 #: The directory of ``lakelog.toml`` at the first load. Sources with relative paths keep the names that they had there.
 CHECKOUT = _declare("checkout", str, replace=KEEP, copy=KEEP, export=KEEP, rebuild=KEEP, repair=KEEP)
 #: For each of the ``sources``, the read options, mappings and transforms that it was loaded with. ``is_complete``
-#: says that the record has been kept since the first load.
+#: says that the record has been kept since the first load. ``replaced`` and ``undone`` have those that must not
+#: load again without an acceptance.
 LOADED_WITH = _declare("loaded.with", _parse_object, replace=DROP, copy=KEEP, export=KEEP, rebuild=KEEP, repair=DROP)
 NOTHING_LOADED = json.dumps({"is_complete": True, "sources": {}})
 

@@ -4,6 +4,7 @@ from types import SimpleNamespace
 
 import pytest
 
+from lakelog import InvalidConfig
 from lakelog.backfill.undo import list_corrected, list_source_changes, select_brought
 from lakelog.log.stored_rows import LedgerRow
 from lakelog.sources import loaded_with
@@ -98,3 +99,40 @@ def test_an_undo_takes_back_the_rows_of_another_folder(lake, clock, tmp_path):
     project.source["directory"] = str(project.folder)
     assert project.backfill(undo=True).set_back == []
     assert project.read() == [(1, 10)]
+
+    project.source["directory"] = str(export)
+    with pytest.raises(InvalidConfig, match="v2 came with a backfill that was undone"):
+        project.run()
+    assert project.read() == [(1, 10)]
+
+
+@pytest.mark.parametrize(("flags", "stopped"), [({}, [True, False, None]), ({"sync": True}, [True])])
+def test_a_source_that_an_undo_took_back_loads_only_after_an_acceptance(monkeypatch, flags, stopped):
+    asked = []
+    monkeypatch.setattr(loaded_with, "_require_accepted", lambda *_: asked.append(sync))
+    undone = loaded_with.record_undone(loaded_with.start_record([]), {declare("/in").identity: flags})
+    for sync in (True, False, None):
+        sources = [declare("/in", **({} if sync is None else {"sync": sync})), declare("/other")]
+        topic = SimpleNamespace(name="t", properties=dict(undone))
+        topic.properties |= loaded_with.extend_record(topic, sources)
+        assert loaded_with.extend_record(topic, sources) == {}
+    assert asked == stopped
+
+
+@pytest.mark.long
+def test_an_undo_takes_back_the_declaration_of_dumps(lake, clock, tmp_path):
+    project = Project(lake, tmp_path / "in")
+    project.load("day1.csv", "1,1,a,10", "2,1,b,20")
+    clock.tick(1000)
+    project.load("day2.csv", "1,1,a,11", "3,1,c,30")
+    project.source["sync"] = True
+    project.backfill()
+    assert project.read() == [(1, 11), (3, 30)]
+
+    assert project.backfill(undo=True).set_back == [f"sync = false on {project.folder}"]
+    clock.tick(1000)
+    with pytest.raises(InvalidConfig, match="sync = true on .* came with a backfill that was undone"):
+        project.load("day3.csv", "1,1,a,12", "3,1,c,30")
+    project.source["sync"] = False
+    project.run()
+    assert project.read() == [(1, 12), (2, 20), (3, 30)]
