@@ -4,9 +4,11 @@ from __future__ import annotations
 
 from abc import ABC, abstractmethod
 
-from lakelog.maintenance import clustering, small_files
+from lakelog.maintenance import baselines, clustering, small_files
 from lakelog.maintenance.clustering import Rewrite
 from lakelog.maintenance.facts import RECENT_COMMITS, TableFacts
+from lakelog.metadata.progress import Progress
+from lakelog.metadata.published_table import identify_lineage
 from lakelog.model.config import PUBLISHED_LAYOUT
 from lakelog.model.names import TableRef
 from lakelog.model.targets import HISTORY
@@ -14,6 +16,7 @@ from lakelog.model.topic_log import TopicLog
 from lakelog.publishing import owner_layout
 from lakelog.publishing.definition import Definition
 from lakelog.publishing.owner_layout import ZOrder
+from lakelog.publishing.state import Cursor
 from lakelog.storage import history
 from lakelog.storage.catalog import DELETION_VECTORS
 from lakelog.storage.reader import open_table
@@ -47,6 +50,10 @@ class KeyedTable(ABC):
     def find_z_order(self, known: ZOrder | None) -> ZOrder | None:
         """Return the owner's Z-order. ``known`` is the one that was found earlier."""
         return None
+
+    def predates(self, progress: Progress) -> bool:
+        """Return whether the table may hide rows from before the latest table's current line of merges."""
+        return False
 
     @abstractmethod
     def sort(self, z_order: ZOrder | None, *, force: bool = False) -> Rewrite:
@@ -95,6 +102,14 @@ class PublishedTable(KeyedTable):
         if found is None and len(self.facts.commits) == RECENT_COMMITS:
             found = owner_layout.find_z_order(open_table(self.log.spark, self.table).history(owner_layout.MAX_COMMITS))
         return known if found is None else found
+
+    def predates(self, progress: Progress) -> bool:
+        """Look for a publish from before a backfill, a copy or a repair. Those keep this table and its files."""
+        if not self.may_hide_rows:
+            return False
+        lineage = identify_lineage(progress)
+        cursors = map(Cursor.parse, open_table(self.log.spark, self.table).history(baselines.MAX_COMMITS))
+        return any(cursor is not None and cursor.lineage != lineage for cursor in cursors)
 
     def sort(self, z_order: ZOrder | None, *, force: bool = False) -> Rewrite:
         """Sort the table by key, or in its owner's way."""

@@ -26,7 +26,7 @@ from lakelog.maintenance.hidden_rows import may_have_hidden_rows
 from lakelog.maintenance.keyed_tables import KeyedTable
 from lakelog.metadata.progress import Progress, read_progress
 from lakelog.model import limits
-from lakelog.model.config import LONG_MAX, MAX_LAG
+from lakelog.model.config import LONG_MAX, MAINTENANCE_INTERVAL, MAX_LAG
 from lakelog.model.topic_log import TopicLog
 from lakelog.publishing.owner_layout import ZOrder
 from lakelog.snapshots.retention import DAY_MS
@@ -40,6 +40,8 @@ RECOUNT_FRACTION = 0.05
 # A table is also sorted if it has this many files beyond twice those after its last sort. That bounds their number
 # where small files cannot be combined.
 MAX_EXTRA_FILES = 100
+# If runs do no maintenance, the user is to schedule it at least this often.
+MAX_MANUAL_INTERVAL_MS = 7 * DAY_MS
 
 
 class Rewrites:
@@ -67,7 +69,7 @@ class Rewrites:
                 if table.facts.size <= limits.REWRITTEN_TABLE_BYTES:
                     self._maintain_tiny(table)
                 else:
-                    updated[table.name] = self._maintain(table, stored.get(table.name) or self._first_baseline)
+                    updated[table.name] = self._maintain(table, stored.get(table.name) or self._derive_baseline(table))
         if updated != stored:
             # Without the new baselines, the next maintenance only checks again.
             with skip_if_restricted(self.skipped), contextlib.suppress(Conflict):
@@ -80,6 +82,12 @@ class Rewrites:
     @cached_property
     def _first_baseline(self) -> Baseline:
         return baselines.derive(self.log, self._progress, now=self.now)
+
+    def _derive_baseline(self, table: KeyedTable) -> Baseline:
+        """Derive a table's first baseline. The latest table cannot tell when an older table's rows were hidden."""
+        if table.predates(self._progress):
+            return self._first_baseline._replace(purged_at=0)
+        return self._first_baseline
 
     def _maintain_tiny(self, table: KeyedTable) -> None:
         facts = table.facts
@@ -148,8 +156,8 @@ class Rewrites:
         if not table.may_hide_rows:
             return False
         lag = self.log.config.number(MAX_LAG)
-        interval = self.log.config.number("maintenance.interval.ms") or DAY_MS
-        return self.full or (lag != LONG_MAX and not 0 <= self.now - purged_at < lag - interval)
+        interval = self.log.config.number(MAINTENANCE_INTERVAL)
+        return self.full or is_purge_due(self.now - purged_at, lag=lag, interval=interval)
 
     def _sort(self, table: KeyedTable, z_order: ZOrder | None, *, force: bool = False) -> bool:
         """Restore a table's layout, and return whether that rewrote all its files."""
@@ -184,6 +192,15 @@ class Rewrites:
     def _count(self, table: KeyedTable, removed: int, added: int) -> None:
         earlier_removed, earlier_added = self.files.get(table.name, (0, 0))
         self.files[table.name] = (earlier_removed + removed, earlier_added + added)
+
+
+def is_purge_due(age: int, *, lag: int, interval: int) -> bool:
+    """Return whether a value that has been hidden for ``age`` could outlast the lag by the next maintenance.
+
+    With an ``interval`` of 0, that may be a week away. A daily maintenance still purges at most twice in each lag.
+    """
+    wait = interval or max(DAY_MS, min(MAX_MANUAL_INTERVAL_MS, lag // 2))
+    return lag != LONG_MAX and not 0 <= age < lag - wait
 
 
 def _has_lost_layout(table: KeyedTable, baseline: Baseline, offsets: Sequence[int]) -> bool:

@@ -10,10 +10,15 @@ from pyarrow import parquet
 
 from lakelog.api.binding.access import get_context
 from lakelog.latest import layout
-from lakelog.maintenance import baselines, facts, small_files, vacuuming
+from lakelog.maintenance import baselines, facts, keyed_tables, rewrites, small_files, vacuuming
 from lakelog.maintenance.baselines import Baseline
+from lakelog.metadata.progress import LogPosition, Progress
+from lakelog.metadata.published_table import identify_lineage
 from lakelog.model.config import ALL_VECTORS
+from lakelog.model.ordering import OrderingRule
+from lakelog.model.targets import CURRENT
 from lakelog.publishing import target
+from lakelog.publishing.state import Cursor
 from lakelog.storage import history, purging, table_properties
 from lakelog.storage.file_changes import FileChanges
 from tests.serverless import simulate_serverless
@@ -106,6 +111,27 @@ def test_a_baseline_is_read_as_it_was_stored():
 def test_a_vacuum_waits_unless_old_files_would_pile_up(commits, retention, expected):
     table = SimpleNamespace(commits=commits, size=10**9, detail={"properties": {vacuuming.RETENTION: retention}})
     assert vacuuming.can_wait(table) == expected
+
+
+@pytest.mark.parametrize(
+    ("lag", "interval", "first_day"), [(30, 1, 29), (30, 7, 23), (30, 0, 23), (10, 0, 5), (1, 0, 0)]
+)
+def test_a_purge_is_due_if_the_next_maintenance_may_be_too_late(lag, interval, first_day):
+    due = [rewrites.is_purge_due(day * DAY_MS, lag=lag * DAY_MS, interval=interval * DAY_MS) for day in range(lag)]
+    assert due.index(True) == first_day
+
+
+@pytest.mark.parametrize(("publishers", "expected"), [([], False), (["new"], False), (["new", "earlier"], True)])
+def test_a_table_that_another_topic_has_published_may_hide_rows_of_any_age(monkeypatch, publishers, expected):
+    def start(uuid):
+        return Progress.start({0: LogPosition(1, 0, None)}, {}, rule=OrderingRule("offset"), uuid=uuid, generation=0)
+
+    cursors = [Cursor("t", uuid, 1, "", identify_lineage(start(uuid)), [1], "") for uuid in publishers]
+    commits = [*(build_commit(1, tag=cursor.to_commit_metadata(0)) for cursor in cursors), build_commit(0, "WRITE")]
+    monkeypatch.setattr(keyed_tables, "open_table", lambda *_: SimpleNamespace(history=lambda limit: commits))
+    table = keyed_tables.PublishedTable(SimpleNamespace(spark=None, target=CURRENT), None)
+    table.facts = SimpleNamespace(detail={"tableFeatures": ["deletionVectors"]})
+    assert table.predates(start("new")) == expected
 
 
 @pytest.fixture
