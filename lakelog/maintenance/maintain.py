@@ -63,12 +63,19 @@ COPY_GRACE_MS = 3_600_000
 
 
 def maintain(
-    log: TopicLog, end: LogEnd, expired: Sequence[str], *, now: int, full: bool = False, is_vacuum_due: bool = True
+    log: TopicLog,
+    end: LogEnd,
+    expired: Sequence[str],
+    *,
+    now: int,
+    full: bool = False,
+    is_vacuum_due: bool = True,
+    idle_ms: int = 0,
 ) -> Maintained:
     """Run the steps of `Topic.maintain` that follow snapshot expiry. Each step is idempotent.
 
     Unless ``is_vacuum_due``, only the tables that cannot wait are vacuumed (see `vacuuming`), and the ledger is
-    not trimmed.
+    not trimmed. A run passes the time since its last maintenance as ``idle_ms``, so that a purge is not late.
     """
     bronze = TableFacts(log.spark, log.table)
     compacted: dict[str, tuple[int, int]] = {}
@@ -77,7 +84,7 @@ def maintain(
         compacted["bronze"] = _maintain_log(log, bronze, end, full=full)
     latest = LatestTable(log)
     published = [PublishedTable(aimed, table) for aimed, table in list_owned(log)]
-    rewrites = Rewrites(log, now=now, full=full)
+    rewrites = Rewrites(log, now=now, full=full, idle_ms=idle_ms)
     rewrites.run([latest, *published])
     compacted |= rewrites.files
     skipped += rewrites.skipped

@@ -48,14 +48,16 @@ class Rewrites:
     """The rewrites of one maintenance. With ``full``, every table is sorted and purged if it needs that.
 
     Attributes:
+        idle_ms: In a run, the time since the last maintenance.
         files: The numbers of files (removed, added) by table.
         skipped: The reasons for the statements that the platform did not allow.
     """
 
-    def __init__(self, log: TopicLog, *, now: int, full: bool) -> None:
+    def __init__(self, log: TopicLog, *, now: int, full: bool, idle_ms: int = 0) -> None:
         self.log = log
         self.now = now
         self.full = full
+        self.idle_ms = idle_ms
         self.files: dict[str, tuple[int, int]] = {}
         self.skipped: list[str] = []
         self._changed_rows: dict[tuple[int, ...], int] = {}
@@ -157,7 +159,7 @@ class Rewrites:
             return False
         lag = self.log.config.number(MAX_LAG)
         interval = self.log.config.number(MAINTENANCE_INTERVAL)
-        return self.full or is_purge_due(self.now - purged_at, lag=lag, interval=interval)
+        return self.full or is_purge_due(self.now - purged_at, lag=lag, interval=interval, idle=self.idle_ms)
 
     def _sort(self, table: KeyedTable, z_order: ZOrder | None, *, force: bool = False) -> bool:
         """Restore a table's layout, and return whether that rewrote all its files."""
@@ -194,12 +196,15 @@ class Rewrites:
         self.files[table.name] = (earlier_removed + removed, earlier_added + added)
 
 
-def is_purge_due(age: int, *, lag: int, interval: int) -> bool:
+def is_purge_due(age: int, *, lag: int, interval: int, idle: int = 0) -> bool:
     """Return whether a value that has been hidden for ``age`` could outlast the lag by the next maintenance.
 
-    With an ``interval`` of 0, that may be a week away. A daily maintenance still purges at most twice in each lag.
+    That comes with the first run after the ``interval``, and runs may be as far apart as the ``idle`` time since the
+    last maintenance. With an interval of 0, it may be a week away. Neither allowance exceeds half of the lag.
     """
-    wait = interval or max(DAY_MS, min(MAX_MANUAL_INTERVAL_MS, lag // 2))
+    wait = max(DAY_MS, min(MAX_MANUAL_INTERVAL_MS, lag // 2))
+    if interval:
+        wait = max(interval, min(interval + idle, lag // 2))
     return lag != LONG_MAX and not 0 <= age < lag - wait
 
 

@@ -421,10 +421,11 @@ def maintain(work: RunContext, on_progress: ProgressCallback) -> StepResult | No
     if not interval:
         return None
     version = work.checked[0] if work.checked else work.inspect(lambda topic: read_log_end(topic.log).version)
-    if not 0 <= now - schedule["maintained_at"] < interval:
+    idle_ms = now - schedule["maintained_at"]
+    if not 0 <= idle_ms < interval:
         is_vacuum_due = not 0 <= now - schedule.get("vacuumed_at", 0) < vacuuming.INTERVAL_MS
         with translate_crashes(), commit_cache.read_afresh():
-            result = snapshots.maintain_topic(work.start_spark(), is_vacuum_due=is_vacuum_due)
+            result = snapshots.maintain_topic(work.start_spark(), is_vacuum_due=is_vacuum_due, idle_ms=idle_ms)
         if is_vacuum_due:
             schedule["vacuumed_at"] = now
         schedule["maintained_at"] = now

@@ -1,5 +1,6 @@
 """Maintenance combines, purges and sorts only when the changes call for it, and streams never see that."""
 
+import itertools
 import json
 from pathlib import Path
 from types import SimpleNamespace
@@ -119,6 +120,16 @@ def test_a_vacuum_waits_unless_old_files_would_pile_up(commits, retention, expec
 def test_a_purge_is_due_if_the_next_maintenance_may_be_too_late(lag, interval, first_day):
     due = [rewrites.is_purge_due(day * DAY_MS, lag=lag * DAY_MS, interval=interval * DAY_MS) for day in range(lag)]
     assert due.index(True) == first_day
+
+
+@pytest.mark.parametrize(("gaps", "day"), [([1], 28), ([1, 2], 27), ([7], 28), ([14], 28), ([20], 20)])
+def test_runs_purge_within_the_lag_however_far_apart_they_are(gaps, day):
+    age = 0
+    for gap in itertools.cycle(gaps):
+        age += gap
+        if rewrites.is_purge_due(age * DAY_MS, lag=30 * DAY_MS, interval=DAY_MS, idle=gap * DAY_MS):
+            break
+    assert age == day
 
 
 @pytest.mark.parametrize(("publishers", "expected"), [([], False), (["new"], False), (["new", "earlier"], True)])

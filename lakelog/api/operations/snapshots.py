@@ -171,13 +171,15 @@ def compact_bookkeeping(context: TopicContext) -> Maintained:
     return replace(result, files=files)
 
 
-def maintain_topic(context: TopicContext, *, full: bool = False, is_vacuum_due: bool = True) -> Maintained:
+def maintain_topic(
+    context: TopicContext, *, full: bool = False, is_vacuum_due: bool = True, idle_ms: int = 0
+) -> Maintained:
     """Expire snapshots, compact small files and vacuum the topic's tables. Readers and writers are not blocked."""
     end = context.prepare_write()
     expired_names = [snapshot.name or snapshot.id for snapshot in expire_snapshots(context, dry_run=False)]
     discarded = expire_quarantined(context)
     result = maintain.maintain(
-        context.log, end, expired_names, now=context.clock(), full=full, is_vacuum_due=is_vacuum_due
+        context.log, end, expired_names, now=context.clock(), full=full, is_vacuum_due=is_vacuum_due, idle_ms=idle_ms
     )
     erasures = completion.finish_due(context.log, context.properties, now=context.clock())
     if (earlier := side_topics.expire(context)) is not None:
