@@ -9,6 +9,7 @@ import pyarrow
 import pytest
 from deltalake import DeltaTable
 
+from lakelog import Conflict
 from lakelog.api.binding.access import get_context
 from lakelog.latest import layout
 from lakelog.maintenance.keyed_tables import PublishedTable
@@ -147,7 +148,10 @@ def test_sorting_keeps_a_publish_that_overtakes_it(lake, monkeypatch):
     put(customers, k1="a2", k2=None, k6="f")
     set_table_size(monkeypatch, "small")
     run_before_first_call(monkeypatch, tables, "replace", customers.publish)
-    PublishedTable(get_context(customers).log, target.locate(get_context(customers).log)).sort(None)
+    table = PublishedTable(get_context(customers).log, target.locate(get_context(customers).log))
+    with pytest.raises(Conflict, match="another writer committed during the rewrite"):
+        table.sort(None)
+    assert table.sort(None).is_whole
     assert read_published(customers) == [(1, "a2"), (3, "c"), (4, "d"), (5, "e"), (6, "f")]
 
 
