@@ -202,9 +202,10 @@ def is_purge_due(age: int, *, lag: int, interval: int, idle: int = 0) -> bool:
     That comes with the first run after the ``interval``, and runs may be as far apart as the ``idle`` time since the
     last maintenance. With an interval of 0, it may be a week away. Neither allowance exceeds half of the lag.
     """
-    wait = max(DAY_MS, min(MAX_MANUAL_INTERVAL_MS, lag // 2))
     if interval:
         wait = max(interval, min(interval + idle, lag // 2))
+    else:
+        wait = max(DAY_MS, min(MAX_MANUAL_INTERVAL_MS, lag // 2))
     return lag != LONG_MAX and not 0 <= age < lag - wait
 
 

@@ -480,8 +480,10 @@ def append_batch(
 
 def _choose_mapping(source: DirectorySettings, files: Sequence[File], plan: Plan) -> RowMapping:
     """Let older files lack a column. The last file must have them all, or a misspelt one would be NULL in every row."""
+    if source.older is None:
+        return source.mapping
     has_last = source.pinned is None and plan.new[-1] in files
-    if source.older is None or has_last or not source.older.names.issuperset(file.name for file in files):
+    if has_last or not source.older.names.issuperset(file.name for file in files):
         return source.mapping
     return replace(source.mapping, optional=source.older.columns)
 
