@@ -358,7 +358,7 @@ class Topic:
         An append runs four to six small Spark jobs, plus a sort if it touches several partitions. Lists, cached
         DataFrames, Parquet files and simple selections from them are read twice. A file that grows or becomes invalid
         in between fails with SOURCE_CHANGED; one that shrinks raises `Damaged`, and that commit must be undone. Other
-        input, mapped input, and files from jobs and directory sources are cached in memory or on local disk. A CSV file
+        input, mapped input, and files from jobs and directory sources are cached on local disk. A CSV file
         that cannot be split is parsed in one task, and is fetched whole if it is remote (at most 2 GB).
 
         Options add cost: a lookup for a token, a job for per-record expected offsets, a key scan for per-key ones,
@@ -534,7 +534,7 @@ class Topic:
     ) -> Loaded:
         """Write large ordered files in chunks. An interrupted load resumes and writes each record exactly once.
 
-        The files are read once and cached in memory or on local disk. Each chunk is one commit.
+        The files are read once and cached on local disk. Each chunk is one commit.
 
         Args:
             source: A path or a list of paths.

@@ -207,7 +207,7 @@ def is_cached(frame: DataFrame) -> bool:
 
 
 def checkpoint_lazily(frame: DataFrame, *, deserialized: bool = False, ordered: bool = True) -> DataFrame:
-    """Checkpoint a DataFrame lazily to memory or local disk, so that it is evaluated only once.
+    """Checkpoint a DataFrame lazily to local disk, so that it is evaluated only once.
 
     This ensures that the rows counted are the rows written. The first job that reads the entire DataFrame materializes
     it, which saves a separate job. If the session rejects local checkpoints, the rows are written to the topic's
@@ -216,7 +216,7 @@ def checkpoint_lazily(frame: DataFrame, *, deserialized: bool = False, ordered: 
     A local checkpoint is lost with its executor, so call this inside `lost_executors.repeat_if_lost`.
 
     Args:
-        deserialized: Trade memory for cheaper scans.
+        deserialized: Keep the rows in memory while they fit, for cheaper scans.
         ordered: Keep the order of the rows. For many rows in the scratch space, that costs a shuffle on each read.
     """
     try:
@@ -261,8 +261,10 @@ def _checkpoint_locally(frame: DataFrame, deserialized: bool) -> DataFrame:
 
     def run_checkpoint(source: DataFrame) -> DataFrame:
         replicas = checkpoint_scope.get_replicas()
+        # Spark keeps serialized rows in chunks of 1 MiB. In a heap of up to 4 GB, Java's default collector spends
+        # 2 MiB on each, which Spark does not count, so the heap would be full before Spark spills any.
         level = StorageLevel(
-            useDisk=True, useMemory=True, useOffHeap=False, deserialized=deserialized, replication=replicas
+            useDisk=True, useMemory=deserialized, useOffHeap=False, deserialized=deserialized, replication=replicas
         )
         return source.localCheckpoint(eager=False, storageLevel=level)
 

@@ -62,7 +62,7 @@ def decode_messages(
     Raises:
         InvalidConfig: A mirror is asked to add deletes.
 
-    Cost: One Spark job reads the messages once. The records are kept in memory or on local disk.
+    Cost: One Spark job reads the messages once. The records are kept on local disk.
     """
     from pyspark.sql.types import ArrayType, StringType
 

@@ -206,7 +206,7 @@ def stage_request(
         InvalidRequest: Expected offsets are checked and one is below -1, or the topic rejects a hazard.
         InvalidRecords: Records are invalid and are not quarantined. The unread rest of a corrupt file never is.
 
-    Cost: one Spark job. Materialized rows are held in memory and spill to local disk.
+    Cost: one Spark job. Materialized rows are kept on local disk.
     """
     checked = log.config.flag("check.expected.offsets")
     suspects = [column.alias(name) for name, column in build_suspects(log, request, now).items()]

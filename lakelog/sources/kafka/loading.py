@@ -196,7 +196,7 @@ def ingest(topic: TopicContext, source: KafkaSettings, *, on_progress: ProgressC
         LakelogError: See `find_position` and `Topic.append`. Earlier appends stay in the log and are listed under
             ``taken`` in the error's details.
 
-    Cost: `find_position`, plus one append per ``max_offsets``, staged in memory or on local disk. Detecting a recreated
+    Cost: `find_position`, plus one append per ``max_offsets``, staged on local disk. Detecting a recreated
     topic takes one small Spark job per call and one per append. See also `find_risky_topics` and `resync`.
     """
     done: list[TakenBatch] = []
