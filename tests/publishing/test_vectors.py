@@ -13,8 +13,9 @@ from deltalake.exceptions import DeltaProtocolError
 
 from lakelog import Lake, LakelogWarning
 from lakelog.api.binding.access import get_context
+from lakelog.erasure.change_files import ERASURE_TAG
 from lakelog.publishing import vectors
-from lakelog.publishing.layout import Layout
+from lakelog.publishing.layout import ICEBERG_PROPERTIES, Layout
 from lakelog.storage.statement import override_conf
 from tests.publishing.tables import create_customers, create_published, put, read_published, summarize
 from tests.table_sizes import set_table_size
@@ -150,6 +151,21 @@ def test_new_tables_write_them_once_they_are_large_and_are_purged_within_the_lag
 def test_none_are_written_to_a_table_for_iceberg_readers(properties, expected):
     layout = Layout(10**9, {"delta.enableDeletionVectors": "true", **properties}, [], is_clustered=False)
     assert layout.has_vectors == expected
+
+
+@pytest.mark.long
+def test_an_erasure_writes_none_to_a_table_for_iceberg_readers(lake, monkeypatch):
+    # Delta's own properties for Iceberg need its UniForm package.
+    monkeypatch.setitem(ICEBERG_PROPERTIES, "readers", "iceberg")
+    customers = create_customers(lake, publish_deletion_vectors=True)
+    put(customers, k1="a", k2="b", k3="c")
+    customers.publish()
+    path = f"{customers.root}/{customers.name}/published"
+    lake.spark.sql(f"ALTER TABLE delta.`{path}` SET TBLPROPERTIES ('readers' = 'iceberg')")
+    customers.erase(2)
+    (delete,) = [commit for commit in DeltaTable(path).history() if commit.get("userMetadata") == ERASURE_TAG]
+    metrics = delete["operationMetrics"]
+    assert (metrics["numTargetRowsDeleted"], metrics["numTargetDeletionVectorsAdded"]) == ("1", "0")
 
 
 @pytest.mark.long
