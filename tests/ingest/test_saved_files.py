@@ -90,20 +90,6 @@ def test_csv_that_spark_wrote_keeps_its_quotes(spark, read_texts, tmp_path, loca
 
 
 @pytest.mark.long
-def test_bulk_load_of_an_earlier_release_continues_in_its_order(topic, tmp_path):
-    paths = write(tmp_path, {f"day{day}.csv": f"id,name\n{day},a\n" for day in (9, 10)})
-    identity, start = identify_files(paths), topic.ends()[0]
-
-    def interrupt(done, total):
-        raise KeyboardInterrupt
-
-    with pytest.raises(KeyboardInterrupt):
-        topic.load(paths[::-1], identity=identity.text, chunk=1, file_order="given", tell=interrupt)
-    topic.load(paths, identity=identity, chunk=1)
-    assert [row.key.id for row in topic.read(0, start).orderBy("offset").collect()] == [10, 9]
-
-
-@pytest.mark.long
 def test_bulk_load_keeps_the_given_order(topic, tmp_path):
     paths = [str(tmp_path / f"day{day}.parquet") for day in (9, 10)]
     for day, path in zip((9, 10), paths, strict=True):

@@ -59,7 +59,8 @@ def topic(spark, tmp_path, clock, monkeypatch, partitions):
     for name, value in CLUSTER_CONF.items():
         session.conf.set(name, value)
     lower_limits(monkeypatch)
-    monkeypatch.setattr(layout, "compute_file_rows", lambda *_, **__: ROWS // TASKS)
+    # Delta builds deletion vectors by the hash of a random file name, which spreads only many files evenly.
+    monkeypatch.setattr(layout, "compute_file_rows", lambda *_, **__: ROWS // (4 * TASKS))
     monkeypatch.setattr(changes, "MAX_FILTERED_CHANGES", 0)
     return Lake(session, str(tmp_path / "lake"), clock=clock).create_topic(
         "t", key="id BIGINT", value="batch INT", partitions=partitions, settings={"publish.table": True}

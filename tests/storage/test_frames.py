@@ -1,4 +1,4 @@
-"""DataFrame helpers use their own session, not the active one."""
+"""DataFrame helpers use their own session, not the active one, and keep checkpoints out of the heap."""
 
 from __future__ import annotations
 
@@ -22,6 +22,14 @@ def test_checkpoint_belongs_to_its_own_session(spark: SparkSession) -> None:
     assert rows.sparkSession is other
     assert [row.id for row in rows.unionAll(other.range(1)).orderBy("id").collect()] == [0, 0, 1, 2]
     assert type(spark).getActiveSession() is active
+
+
+@pytest.mark.classic("reads the blocks in the JVM")
+def test_checkpoint_takes_no_heap(spark: SparkSession) -> None:
+    rows = frames.checkpoint_lazily(spark.range(1000))
+    assert rows.count() == 1000
+    level = rows._jdf.queryExecution().logical().rdd().getStorageLevel()
+    assert (level.useMemory(), level.useDisk()) == (False, True)
 
 
 def test_type_is_parsed_without_an_active_session(spark: SparkSession) -> None:
