@@ -123,6 +123,10 @@ def parse_lines(
         is_empty = F.expr("forall(map_values(value_fields), item -> is_variant_null(item))")
         value = F.when(F.col("flat") & flag.eqNullSafe(True) & is_empty, None).otherwise(value)
     problem = F.when(~F.is_valid_utf8("text"), "is not UTF-8 text: convert the file to UTF-8")
+    problem = problem.when(
+        has_lone_surrogate(F.col("text")),
+        "has half of a surrogate pair (\\ud800 to \\udfff), which is not valid Unicode",
+    )
     problem = problem.when(F.col("json").isNull() & is_too_deep("text"), TOO_DEEP)
     problem = problem.when(
         F.col("json").isNull() & F.try_parse_json("text").isNotNull(),
@@ -130,10 +134,6 @@ def parse_lines(
     )
     problem = problem.when(F.col("json").isNull(), describe_invalid_json(F.col("text"))).when(
         F.col("object").isNull(), "is not a JSON object"
-    )
-    problem = problem.when(
-        has_lone_surrogate(F.col("text")),
-        "has half of a surrogate pair (\\ud800 to \\udfff), which is not valid Unicode",
     )
     problem = problem.otherwise(_find_layout_problem(types, mapped=mapped, ignore_unknown=ignore_unknown))
     problem = coalesce_problems(
@@ -255,7 +255,7 @@ def _find_duplicate(names: Column) -> Column:
 
 
 def has_lone_surrogate(text: Column) -> Column:
-    """Test for an escaped unpaired surrogate, which Spark's parser would turn into a question mark."""
+    """Test for an escaped unpaired surrogate, which Spark turns into a question mark, or from 4.3 on rejects."""
     # Replace escaped backslashes instead of removing them, or the escapes on both sides would look like a pair.
     escapes = F.regexp_replace(text, r"\\\\", "_")
     alone = F.regexp_replace(escapes, r"(?i)\\ud[89ab][0-9a-f]{2}\\ud[c-f][0-9a-f]{2}", "").rlike(

@@ -236,13 +236,11 @@ def _find_syntax_problem(side: str) -> Column:
     text = F.col(f"{side}_text")
     problem = F.when(text.startswith("\0") & (F.octet_length(text) > 5), f"{side} is not JSON{REGISTRY_ADVICE}")
     problem = problem.when(~F.is_valid_utf8(text), f"{side} is not UTF-8 text")
-    problem = problem.when(text.isNotNull() & F.col(f"{side}_halves").isNull(), describe_not_json(side))
     problem = problem.when(
-        text.isNotNull() & ~is_single_value(F.col(f"{side}_halves")), f"{side} is not one JSON value"
-    )
-    return problem.when(
         has_lone_surrogate(text), f"{side} has half of a surrogate pair (\\ud800 to \\udfff), which is not valid text"
     )
+    problem = problem.when(text.isNotNull() & F.col(f"{side}_halves").isNull(), describe_not_json(side))
+    return problem.when(text.isNotNull() & ~is_single_value(F.col(f"{side}_halves")), f"{side} is not one JSON value")
 
 
 def _strip_schema(json: Column) -> Column:
