@@ -109,11 +109,11 @@ def test_wrong_argument_types_are_rejected(lake: Lake, tmp_path: Path) -> None:
         ),
         (lambda: orders.append(table, format=5), InvalidRequest, r"^There is no file format 5\."),
         (
-            lambda: orders.append(table, encoding=None),
+            lambda: orders.append(table, encoding=5),
             InvalidRequest,
-            r"^encoding=None: there is no such text encoding",
+            r"^encoding=5: there is no such text encoding",
         ),
-        (lambda: orders.append(table, delimiter=None), InvalidRequest, r"^delimiter=None: must be one character"),
+        (lambda: orders.append(table, delimiter=5), InvalidRequest, r"^delimiter=5: must be one character"),
         (
             lambda: orders.append(table, null=0),
             InvalidRequest,

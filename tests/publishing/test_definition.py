@@ -156,8 +156,8 @@ def test_an_interrupted_widening_still_leaves_the_readers_their_table(lake, spar
         stock.publish()
     stock.publish()
     table = DeltaTable(path)
-    assert table.protocol().reader_features == ["deletionVectors"]
-    assert table.to_pyarrow_table(engine="datafusion").to_pylist() == [{"id": 1, "n": 1, "name": "nut"}]
+    assert table.protocol().min_reader_version == 1
+    assert table.to_pyarrow_dataset().to_table().to_pylist() == [{"id": 1, "n": 1, "name": "nut"}]
     name = spark.table(get_name(stock)).schema["name"]
     assert (name.nullable, name.metadata[definition.DECLARED_TYPE]) == (False, "varchar(5)")
 
