@@ -29,6 +29,8 @@ class KeyedTable(ABC):
     grows_with_records = False
     # The number of files in which a tiny table is as compact as it can be.
     fewest_files = 1
+    # Whether the owner's layout is restored even in a tiny table.
+    keeps_layout = False
 
     def __init__(self, log: TopicLog, table: TableRef, name: str) -> None:
         self.log = log
@@ -90,6 +92,7 @@ class PublishedTable(KeyedTable):
     def __init__(self, aimed: TopicLog, table: TableRef) -> None:
         super().__init__(aimed, table, aimed.target.directory)
         self.grows_with_records = aimed.target == HISTORY
+        self.keeps_layout = aimed.config.text(PUBLISHED_LAYOUT) == "keep"
 
     @property
     def layout(self) -> str:

@@ -96,7 +96,7 @@ class Rewrites:
         hides_rows = table.may_hide_rows and (
             self.full or may_have_hidden_rows(facts.commits, is_clustered=facts.is_clustered)
         )
-        if facts.files <= table.fewest_files and not (hides_rows or self.full):
+        if facts.files <= table.fewest_files and not (hides_rows or self.full or table.keeps_layout):
             return
         z_order = table.find_z_order(None)
         is_purged = self._sort(table, z_order)
