@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections import Counter
-from collections.abc import Mapping, Sequence
+from collections.abc import Collection, Mapping, Sequence
 from typing import TYPE_CHECKING
 
 from lakelog.ingest.files.file_order import build_repeated_file_error
@@ -63,10 +63,12 @@ def collect_groups(rows: DataFrame, now: int, rules: RowRules | None = None) -> 
         )
 
 
-def count_warnings(rows: DataFrame, groups: list[Row]) -> dict[str, int]:
-    """Return each per-record warning with the number of records that it affects."""
+def count_warnings(rows: DataFrame, groups: list[Row], *, without: Collection[str] = ()) -> dict[str, int]:
+    """Return each per-record warning with the number of records that it affects, ``without`` some columns."""
     warnings: dict[str, int] = {}
     for name in list_warning_columns(rows):
+        if name in without:
+            continue
         for group in groups:
             sentence = group[name]
             if sentence and name == FILE_NOTES:

@@ -46,6 +46,8 @@ MASK_PREFIX = "absent_mask_"
 FIELDS_PER_MASK = 62
 # The warning columns whose sentences are hazards, with their kinds.
 DOUBTS = {DOUBTFUL_DELETE: MISSED_DELETE, DOUBTFUL_TEXT: AMBIGUOUS_TEXT, MARKED_ROW: IGNORED_DELETE}
+# The warning columns that `check_hazards` reports, with examples.
+HAZARD_COLUMNS = (*DOUBTS, IGNORED_VALUES)
 
 
 def prepare_checks(log: TopicLog, request: Request) -> DataFrame:

@@ -21,7 +21,7 @@ from lakelog.ingest.staging.groups import (
     is_file_problem,
     require_each_file_once,
 )
-from lakelog.ingest.staging.hazards import check_hazards, list_masks, prepare_checks
+from lakelog.ingest.staging.hazards import HAZARD_COLUMNS, check_hazards, list_masks, prepare_checks
 from lakelog.ingest.staging.invalid_records import list_problems, summarize_problems
 from lakelog.ingest.staging.numbering import SLICE, Group, Slices, add_group_columns
 from lakelog.ingest.staging.row_hazards import build_suspects, confirm_suspects
@@ -339,7 +339,7 @@ def _build_batch(rows: DataFrame, groups: list[Row], renumbered: Mapping[Group, 
         Slices.of_request(groups, count_column),
         sum(row[count_column] for row in groups),
         sum(row["conditional"] for row in groups),
-        warnings=count_warnings(rows, groups),
+        warnings=count_warnings(rows, groups, without=HAZARD_COLUMNS),
         unversioned_deletes=sum(row["unversioned"] for row in groups),
     )
 
