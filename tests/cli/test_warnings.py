@@ -155,7 +155,7 @@ def test_warnings_about_debezium(expect):
         build_change(2, {"item": "nut"}, pos=2**32 - 1),
         {"key": {"serverName": "shop"}, "value": {"ts_ms": 1}},
     )
-    warnings = ("Column item has its default", "Column rev was dropped", "positions wrap around", "heartbeat")
+    warnings = ("Column item has its default", "no longer has the column rev", "positions wrap around", "heartbeat")
     expect("append t 1.ndjson --decode debezium", *warnings)
     write("2.ndjson", build_change(1, {"item": "bolt"}, op="r", file="binlog.000002", pos=100, snapshot="last"))
     expect("append t 2.ndjson --decode debezium", "A full snapshot has ended without 1 key")
@@ -169,7 +169,7 @@ def test_warnings_about_maxwell_and_mongodb(expect):
     write("2.ndjson", insert | {"position": "binlog.000001:200"})
     expect("append t 2.ndjson --decode maxwell", "probably truncated or recreated")
 
-    expect("topic create documents --key 'id INT' --value 'size STRUCT<width: INT>'")
+    expect("topic create documents --key 'id INT' --value 'size STRUCT<width: INT>' --set input.hazards=warn")
     update = {
         "op": "u",
         "source": {"connector": "mongodb"},
@@ -177,7 +177,7 @@ def test_warnings_about_maxwell_and_mongodb(expect):
     }
     expect(f"append documents {write('stored.ndjson', {'id': 1, 'size': {'width': 1}})}")
     write("3.ndjson", {"key": {"id": "1"}, "value": update})
-    expect("append documents 3.ndjson --decode mongodb", "changed part of a nested field")
+    expect("append documents 3.ndjson --decode mongodb", "changes part of size")
 
 
 @pytest.mark.long

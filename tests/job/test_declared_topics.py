@@ -46,7 +46,7 @@ def fake_lake(root, clock):
 
 @pytest.mark.long
 def test_apply_then_run_all(lake, toml, cli, tmp_path):
-    assert cli("apply --dry-run").out.startswith("broken: would create\n  key: string\n")
+    assert cli("apply --dry-run").out.startswith("broken: would fail\n  key: string\n")
     assert not (tmp_path / "lake").exists()
     assert apply.main([]) == 0
     versions = read_versions(lake.root, "parts")

@@ -155,6 +155,7 @@ def test_saved_suite_gates_appends(gxe, save, parts, append):
         gxe.ExpectTableColumnsToMatchSet(column_set=["id", "item", "qty"]),
     )
     assert append("id,item,qty\n1,bolt,5\n2,nut,7\n").records == 2
+    parts.configure({"input.hazards.allowed": "missing_columns"})
     with pytest.raises(GateFailed, match=r"column_to_exist\(item\) \(missing item; the columns are id, qty\)"):
         append("id,qty\n1,6\n")
     with pytest.raises(GateFailed, match=ADVICE):
