@@ -406,6 +406,7 @@ def test_mappings_and_queries_read_sql_variables(user, tmp_path):
     user.sql("DECLARE VARIABLE wanted INT DEFAULT 1")
     user.sql("DECLARE VARIABLE run_date DATE DEFAULT DATE'2020-01-02'")
     topic = create_topic(user, tmp_path)
+    topic.configure({"input.hazards.allowed": "skipped_update"})
     topic.append([{"id": key, "n": "a"} for key in range(3)], where="id = wanted")
     user.sql("SET VAR wanted = 2")
     topic.append(user.range(3), where="id = wanted", select=["id", "string(session.run_date) AS n"])

@@ -230,7 +230,7 @@ def test_outgrown_type_is_replaced(spark, cli):
     Path("in/2.csv").write_text("product_id,unit_price,updated_at,op\nA7,0.125,2026-05-07T10:00:00Z,I\n")
     assert "with --replace and --types" in cli("run --all").err
 
-    answer = succeed(cli, f"{INIT} --replace --yes --types 'Unit_Price DECIMAL(18,4)'")
+    answer = succeed(cli, f"{INIT} --replace --yes --types 'product_id STRING, Unit_Price DECIMAL(18,4)'")
     assert "What you reverted stays out: 1.csv" in answer.err
     assert "add --replace" in cli(f"{INIT} --types 'unit_price DOUBLE'").err
     succeed(cli, "run --all")
