@@ -87,9 +87,9 @@ def test_different_rows_of_a_key_need_an_ordering_column(lake, tmp_path):
     topic = lake.create_topic("t", key="id BIGINT", value="a BIGINT, b BIGINT", settings={"input.hazards": "fail"})
     source = TableSource(str(tmp_path / "raw"))
     write_deltalake(source.table, pyarrow.table({"id": [1, 1, 2, 2], "a": [5, 5, 1, None], "b": [5, 5, None, 1]}))
-    with pytest.raises(InvalidRequest, match=r'raw@v0 has different rows for the key \{"id": ?2\}\. ') as rejected:
+    with pytest.raises(InvalidRequest, match=r"raw@v0 has different rows for 1 key, .* id=2\. ") as rejected:
         append_from(get_context(topic), [source])
-    eval(re.search(r"run (lake\..*)\.$", str(rejected.value))[1], {"lake": lake})
+    eval(re.search(r"this hazard, run (lake\..*?\}\))", str(rejected.value))[1], {"lake": lake})
     assert append_from(get_context(lake.topic("t")), [source])[0].records == 4
 
 
