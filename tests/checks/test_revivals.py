@@ -58,7 +58,7 @@ def test_run_stops_and_the_advice_for_each_reading_publishes_its_rows(spark, cli
     assert stopped.code == 2 and '3 deleted keys without a newer version: {"id":1} has rev 4' in stopped.err
     assert read_published() == {6: 5, 7: 5}
 
-    run_printed(cli, stopped.err, reading)
+    run_printed(cli, stopped.err, f"allowed={reading}" if reading == "revived_key" else reading)
     loaded = cli("run orders")
     assert loaded.code == 0, loaded
     created_again = {1: 4, 2: 5, 6: 1} if reading == "revived_key" else {}

@@ -258,7 +258,7 @@ FLAGS = [
         "INVALID_CONFIG",
         2,
         (f"topic create x --set segment.ms {IN}", "NAME=VALUE"),
-        (f"lake configure --config x {IN}", "NAME=VALUE"),
+        (f"lake configure --set x {IN}", "NAME=VALUE"),
         ("topic list --config nowhere.toml", "cannot be read"),
         ("topic create x --config nowhere.toml", "cannot be read"),
         ("status --config good.csv", "is not valid TOML"),
@@ -344,7 +344,7 @@ CONFIG = [
         for verb in ("create x", "configure orders")
         if not (setting.fixed and verb.startswith("conf"))
         for case in bad(
-            "INVALID_CONFIG", 2, (f"topic {verb} --config '{setting.name}={illegal(setting.name)}' {IN}", "must be")
+            "INVALID_CONFIG", 2, (f"topic {verb} --set '{setting.name}={illegal(setting.name)}' {IN}", "must be")
         )
     ],
     *[
@@ -354,7 +354,7 @@ CONFIG = [
         for case in bad(
             "INVALID_CONFIG",
             2,
-            (f"lake configure --config '{setting.lake_name}={illegal(setting.name)}' {IN}", "must be"),
+            (f"lake configure --set '{setting.lake_name}={illegal(setting.name)}' {IN}", "must be"),
         )
     ],
     *[
@@ -362,7 +362,7 @@ CONFIG = [
         for setting in SETTINGS.values()
         if setting.broker and setting.broker != setting.name
         for case in bad(
-            "INVALID_CONFIG", 2, (f"lake configure --config {setting.name}=1 {IN}", f"it is called {setting.broker}.")
+            "INVALID_CONFIG", 2, (f"lake configure --set {setting.name}=1 {IN}", f"it is called {setting.broker}.")
         )
     ],
     *bad(

@@ -174,7 +174,7 @@ def test_offsets_follow_file_order(shared_lake: Lake, spark: SparkSession, tmp_p
         write_lines(tmp_path / name, *lines)
     spark.conf.set("spark.sql.files.maxPartitionBytes", "3000")
     try:
-        answer = topic.append([str(tmp_path / name) for name, _ in paths])
+        answer = topic.append([str(tmp_path / name) for name, _ in paths], file_order="path")
     finally:
         spark.conf.unset("spark.sql.files.maxPartitionBytes")
     assert answer.offsets == {partition: (0, len(values)) for partition, values in expected.items()}

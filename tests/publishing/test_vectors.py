@@ -13,7 +13,6 @@ from deltalake.exceptions import DeltaProtocolError
 
 from lakelog import Lake, LakelogWarning
 from lakelog.api.binding.access import get_context
-from lakelog.erasure.change_files import ERASURE_TAG
 from lakelog.publishing import vectors
 from lakelog.publishing.layout import ICEBERG_PROPERTIES, Layout
 from lakelog.storage.statement import override_conf
@@ -163,7 +162,7 @@ def test_an_erasure_writes_none_to_a_table_for_iceberg_readers(lake, monkeypatch
     path = f"{customers.root}/{customers.name}/published"
     lake.spark.sql(f"ALTER TABLE delta.`{path}` SET TBLPROPERTIES ('readers' = 'iceberg')")
     customers.erase(2)
-    (delete,) = [commit for commit in DeltaTable(path).history() if commit.get("userMetadata") == ERASURE_TAG]
+    delete = next(commit for commit in DeltaTable(path).history() if commit["operation"] == "MERGE")
     metrics = delete["operationMetrics"]
     assert (metrics["numTargetRowsDeleted"], metrics["numTargetDeletionVectorsAdded"]) == ("1", "0")
 

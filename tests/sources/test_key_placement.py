@@ -14,8 +14,8 @@ FROM VALUES
 """
 
 
-def load(lake, spark, folder, **options):
-    config = {"compaction.strategy": "timestamp"}
+def load(lake, spark, folder, allowed="", **options):
+    config = {"compaction.strategy": "timestamp", "input.hazards.allowed": allowed}
     topic = lake.create_topic("stock", key="STRING", value="qty INT", partitions=2, settings=config)
     (folder / "metadata").write_text('{"id": "query"}')
     BatchAppender(str(folder / "lake"), "stock", str(folder), {"value": "json"}, **options)(spark.sql(MESSAGES), 0)
@@ -25,7 +25,7 @@ def load(lake, spark, folder, **options):
 
 @pytest.mark.long
 def test_verify_warns_about_keys_in_two_partitions(lake, spark, tmp_path, cli):
-    load(lake, spark, tmp_path)
+    load(lake, spark, tmp_path, allowed="unordered_partitions")
     result = cli(f"--root {tmp_path}/lake verify stock")
     assert result.code == 0
     warning = "2 keys in more than one partition, for example at partition 0 offset 0 and partition 1 offset 0"
