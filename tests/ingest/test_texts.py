@@ -121,7 +121,7 @@ def test_session_timestamp_type_is_ignored(lake: Lake, tmp_path: Path) -> None:
         lake.spark.conf.set("spark.sql.timestampType", "TIMESTAMP_NTZ")
         try:
             topic.append([{"key": {"k": "dict"}, "value": value}])
-            topic.append(str(tmp_path / "a.csv"))
+            topic.append(str(tmp_path / "a.csv"), token=zone)
             topic.append(frame)
             topic.merge()
         finally:

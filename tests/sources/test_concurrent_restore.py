@@ -38,8 +38,8 @@ def looking(look: Callable[..., Any], topic: Topic) -> Callable[..., Any]:
     """Wrap a function so that the topic is restored after its first call."""
     left = ["good"]
 
-    def looked(*args: Any) -> Any:
-        listing = look(*args)
+    def looked(*args: Any, **options: Any) -> Any:
+        listing = look(*args, **options)
         if left:
             topic.resume(accept=topic.restore(left.pop()).accept)
         return listing

@@ -8,7 +8,7 @@ import random
 import pyarrow
 import pytest
 
-from lakelog.ingest.files import csv_pieces
+from lakelog.ingest.files import csv_pieces, detection
 from lakelog.ingest.files.csv import build_settings, read_batches
 from lakelog.ingest.files.csv_pieces import Survey
 from lakelog.ingest.files.detection import detect_csv_layout
@@ -89,6 +89,8 @@ def test_pieces_give_the_rows_of_the_whole_file(monkeypatch):
     built_by_arrow, build = [], csv_pieces._build_regular_batch
     monkeypatch.setattr(csv_pieces, "_build_regular_batch", lambda *args: built_by_arrow.append(1) or build(*args))
     monkeypatch.setattr(csv_pieces, "PIECE_BYTES", 600)
+    # A real first piece has the whole sample. These are too short to show the same signs of quoting as their file.
+    monkeypatch.setattr(detection, "needs_quotes", lambda *_: False)
     compared = 0
     for seed in range(300):
         rng = random.Random(seed)
