@@ -108,6 +108,6 @@ def test_a_suspicious_new_column_loads_once_it_is_listed(lake, write_file):
     path = write_file("in.csv", "id,op,fee", '1,D,""', "2,I,1.5")
     with pytest.raises(InvalidRequest, match="op may mark deletes.*looks like a renaming.*add op,fee to the topic's"):
         topic.append(path)
-    topic.configure({"inferred.columns": "*,op,fee"})
+    topic.configure({"inferred.columns": "*,op,fee", "input.hazards.allowed": "ignored_delete"})
     topic.append(path)
     assert topic.types.value.simpleString() == "struct<name:string,op:string,fee:decimal(18,2)>"

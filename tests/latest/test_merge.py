@@ -246,7 +246,7 @@ def test_rebuild_keeps_partitioning(lake: Lake) -> None:
     topic.merge(rebuild=True)
     assert tables.read_partition_columns(lake.spark, topic.silver) == ("bucket",)
     identity = tables.read_table_id(lake.spark, topic.silver)
-    lake.spark.read.table(topic.silver.sql()).write.format("delta").mode("overwrite").option(
+    lake.spark.read.table(topic.silver.sql()).repartition(3).write.format("delta").mode("overwrite").option(
         "overwriteSchema", "true"
     ).saveAsTable(topic.silver.sql())
     assert tables.read_partition_columns(lake.spark, topic.silver) == ()
