@@ -98,7 +98,8 @@ def test_quality_rules_run_before_columns_are_added(lake, tmp_path):
 
 @pytest.mark.long
 def test_bulk_load_adds_columns_after_a_concurrent_change(lake, tmp_path, monkeypatch):
-    topic = lake.create_topic("t", key="id BIGINT", value="qty INT", settings=ADD)
+    settings = {**ADD, "input.hazards.allowed": "renamed_column"}
+    topic = lake.create_topic("t", key="id BIGINT", value="qty INT", settings=settings)
     widen = configure.widen
 
     def lose_race(*args, **kwargs):
