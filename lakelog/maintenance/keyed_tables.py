@@ -29,8 +29,6 @@ class KeyedTable(ABC):
     grows_with_records = False
     # The number of files in which a tiny table is as compact as it can be.
     fewest_files = 1
-    # Whether the owner's layout is restored even in a tiny table.
-    keeps_layout = False
 
     def __init__(self, log: TopicLog, table: TableRef, name: str) -> None:
         self.log = log
@@ -42,6 +40,11 @@ class KeyedTable(ABC):
     def may_hide_rows(self) -> bool:
         """Whether the table can have deletion vectors. Those that it has stay when they are turned off."""
         return "deletionVectors" in (self.facts.detail["tableFeatures"] or [])
+
+    @property
+    def keeps_layout(self) -> bool:
+        """Whether the owner's layout is restored even in a tiny table."""
+        return False
 
     @property
     def layout(self) -> str:
@@ -92,7 +95,11 @@ class PublishedTable(KeyedTable):
     def __init__(self, aimed: TopicLog, table: TableRef) -> None:
         super().__init__(aimed, table, aimed.target.directory)
         self.grows_with_records = aimed.target == HISTORY
-        self.keeps_layout = aimed.config.text(PUBLISHED_LAYOUT) == "keep"
+
+    @property
+    def keeps_layout(self) -> bool:
+        """Follow ``publish.layout``."""
+        return self.log.config.text(PUBLISHED_LAYOUT) == "keep"
 
     @property
     def layout(self) -> str:
