@@ -23,11 +23,10 @@ from lakelog.model.widening import build_struct
 from lakelog.publishing import columns, ownership, target
 from lakelog.publishing.conversion import Conversion, fold_name
 from lakelog.publishing.definition import Definition
-from lakelog.publishing.layout import serves_iceberg
+from lakelog.publishing.layout import Layout
 from lakelog.publishing.publish import translate_rejections
 from lakelog.publishing.state import read_state
 from lakelog.publishing.vacuum import vacuum_published
-from lakelog.publishing.vectors import REWRITE_CONF
 from lakelog.storage import frames, tables
 from lakelog.storage.catalog import skip_if_restricted
 from lakelog.storage.lock import table_lock
@@ -63,7 +62,7 @@ def delete_keys(log: TopicLog, digests: Collection[str], intent: Intent) -> None
     def delete() -> None:
         definition = Definition.read(log.spark, table)
         conversion = Conversion(log.types, definition.schema)
-        rewriting = REWRITE_CONF if serves_iceberg(definition.properties) else {}
+        conf = conversion.merge_conf | Layout.read(definition).build_vector_conf()
         with table_lock(log.spark, table), translate_rejections(log, table):
             pending = read_log_end(log, pin=True).intent
             if pending is None or pending.id != intent.id:
@@ -75,7 +74,7 @@ def delete_keys(log: TopicLog, digests: Collection[str], intent: Intent) -> None
                 on=f"s.digest = {_build_digest_sql(log, conversion, 't.')}",
                 clauses="WHEN MATCHED THEN DELETE",
                 user_metadata=ERASURE_TAG,
-                conf={**conversion.merge_conf, **rewriting},
+                conf=conf,
             )
 
     retry_on_conflict(table, delete)

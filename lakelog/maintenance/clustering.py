@@ -12,7 +12,6 @@ from typing import TYPE_CHECKING, NamedTuple
 from lakelog.latest import layout, silver
 from lakelog.metadata.control_rows import CONTROL_BUCKET
 from lakelog.model import limits
-from lakelog.model.config import PUBLISHED_LAYOUT
 from lakelog.model.names import TableRef
 from lakelog.model.spark_functions import F
 from lakelog.model.topic_log import TopicLog
@@ -128,7 +127,7 @@ def cluster_published_table(
     table = definition.table
     stored = Layout.read(definition)
     files_before = definition.detail["numFiles"]
-    is_kept = log.config.text(PUBLISHED_LAYOUT) == "keep"
+    is_kept = owner_layout.is_kept(log)
     is_tiny = stored.size <= limits.REWRITTEN_TABLE_BYTES and not force
     may_z_order = (is_kept or not is_tiny) and not stored.is_clustered
     if may_z_order and z_order is not None and owner_layout.list_stored_columns(definition, z_order):

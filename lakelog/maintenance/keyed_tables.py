@@ -99,7 +99,7 @@ class PublishedTable(KeyedTable):
     @property
     def keeps_layout(self) -> bool:
         """Follow ``publish.layout``."""
-        return self.log.config.text(PUBLISHED_LAYOUT) == "keep"
+        return owner_layout.is_kept(self.log)
 
     @property
     def layout(self) -> str:

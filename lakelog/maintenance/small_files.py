@@ -17,8 +17,8 @@ from lakelog.maintenance.clustering import MAX_DELETED_FRACTION
 from lakelog.maintenance.facts import TableFacts
 from lakelog.metadata.commit_metadata import build_metadata, get_metadata
 from lakelog.metadata.tail import LogEnd
-from lakelog.model.config import PUBLISHED_LAYOUT
 from lakelog.model.topic_log import TopicLog
+from lakelog.publishing import owner_layout
 from lakelog.publishing.ownership import list_owned
 from lakelog.quality import quarantine
 from lakelog.storage import history
@@ -82,8 +82,7 @@ def combine_ordered(facts: TableFacts) -> tuple[int, int]:
 
 def combine_published(log: TopicLog, facts: TableFacts) -> tuple[int, int]:
     """Combine the small files of one of a topic's published tables."""
-    is_kept = log.config.text(PUBLISHED_LAYOUT) == "keep"
-    return _combine(facts, lowest=MIN_LIMIT, highest=MAX_KEPT_LIMIT if is_kept else MAX_LIMIT)
+    return _combine(facts, lowest=MIN_LIMIT, highest=MAX_KEPT_LIMIT if owner_layout.is_kept(log) else MAX_LIMIT)
 
 
 def _combine(

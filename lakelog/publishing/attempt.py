@@ -177,7 +177,7 @@ class Attempt:
     @property
     def merge_conf(self) -> dict[str, str]:
         """The session settings that make a MERGE follow `writes_vectors`."""
-        return vectors.REWRITE_CONF if self.layout.allows_vectors and not self.writes_vectors else {}
+        return self.layout.build_vector_conf(wants_vectors=self.writes_vectors)
 
     @property
     def table_rows(self) -> int:

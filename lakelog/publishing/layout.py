@@ -27,6 +27,8 @@ SORTED_JOIN_CONF = {
 }
 # Unlike `plan_once`, this also replaces a few shuffle partitions, whose files would overlap.
 ONE_TASK_CONF = {SHUFFLE_PARTITIONS: "1", ADAPTIVE: "false"}
+# Under this setting, a MERGE rewrites files although the table allows deletion vectors.
+REWRITE_CONF = {"spark.databricks.delta.merge.deletionVectors.persistent": "false"}
 # The properties of UniForm, each with the word in its value that turns it on.
 ICEBERG_PROPERTIES = {
     "delta.universalFormat.enabledFormats": "iceberg",
@@ -87,6 +89,10 @@ class Layout:
         """Whether lakelog keeps the table in key order."""
         is_sized = any(self.properties.get(name, "false").lower() != "false" for name in SIZING_PROPERTIES)
         return not (self.partitioned_by or self.is_clustered or is_sized)
+
+    def build_vector_conf(self, *, wants_vectors: bool = True) -> dict[str, str]:
+        """Build the session settings under which a MERGE writes deletion vectors only if it may and wants to."""
+        return REWRITE_CONF if self.allows_vectors and not (self.has_vectors and wants_vectors) else {}
 
     def build_file_conf(self, table_rows: int) -> dict[str, str]:
         """Build the session settings under which a write cuts sorted rows into files."""

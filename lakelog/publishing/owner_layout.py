@@ -10,8 +10,10 @@ import math
 from collections.abc import Iterable, Sequence
 from typing import TYPE_CHECKING, Any, NamedTuple
 
+from lakelog.model.config import PUBLISHED_LAYOUT
 from lakelog.model.mapping import find_references
 from lakelog.model.names import quote_identifier
+from lakelog.model.topic_log import TopicLog
 from lakelog.publishing.definition import Definition
 from lakelog.storage import history
 from lakelog.storage.file_changes import FileChanges
@@ -23,6 +25,11 @@ if TYPE_CHECKING:
 MAX_COMMITS = 10_000
 # A Z-order is repeated only if later commits have added or replaced this fraction of the files.
 MAX_CHANGED_FRACTION = 0.25
+
+
+def is_kept(log: TopicLog) -> bool:
+    """Return whether maintenance must leave the order of a topic's published tables to their owner."""
+    return log.config.text(PUBLISHED_LAYOUT) == "keep"
 
 
 class ZOrder(NamedTuple):

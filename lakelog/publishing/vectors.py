@@ -24,8 +24,6 @@ if TYPE_CHECKING:
 
 # A smaller rewrite costs little beside the fixed cost of a run.
 ADVICE_MIN_BYTES = 16 << 20
-# Under this setting, a MERGE rewrites files although the table allows deletion vectors.
-REWRITE_CONF = {"spark.databricks.delta.merge.deletionVectors.persistent": "false"}
 # Followed by a table property without its prefix, this names the session's default for new tables.
 DEFAULTS_PREFIX = "spark.databricks.delta.properties.defaults."
 
