@@ -122,6 +122,9 @@ def test_interrupted_switch_resumes_and_a_running_job_stops_it(spark, cli, table
     rows = read_rows(spark, table)
     assert (rows[1], rows[5]) == ((15, 5, "a", "old", "m"), (57, 7, "b", "web", "m"))
     Path("in/5.csv").write_text("id,qty,rev,op,agent\n5,58,8,U,\n")
+    stopped = cli("run --all")
+    assert "lacks memo, for which every row of the adopted table has a value" in stopped.err
+    run_printed(cli, stopped.err, "keep.columns")
     run(cli, "run --all")
     assert read_rows(spark, table)[5] == (58, 8, "b", None, "m")
 
