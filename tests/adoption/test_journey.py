@@ -13,7 +13,7 @@ from tests.sources.kafka.broker import running
 pytestmark = [
     pytest.mark.long,
     pytest.mark.filterwarnings(
-        "ignore:.*(counts as a table of events|Reading the keys as text|The switch will delete)"
+        "ignore:.*(a table of events|Reading the keys as text|The switch will delete)"
     ),
 ]
 PRODUCTION = "journey.orders"

@@ -118,7 +118,7 @@ def test_missing_keys_are_deleted_on_request(lake, broker):
     assert read_rows(topic) == [("a", 1), ("c", 1), ("d", 2)]
 
 
-def test_missing_keys_are_a_warning_if_the_settings_are_unknown(lake, broker, monkeypatch, cli, tmp_path):
+def test_missing_keys_stop_if_the_settings_are_unknown(lake, broker, monkeypatch, cli, tmp_path):
     load(lake, broker, "unknown")
     lose_deletes(broker, "unknown", "b")
     monkeypatch.setattr(kafka_compaction, "_describe_topics", lambda *arguments: 1 / 0)
@@ -126,8 +126,9 @@ def test_missing_keys_are_a_warning_if_the_settings_are_unknown(lake, broker, mo
     source = f'kafka = "unknown"\nbootstrap_servers = "{broker.address}"\ndecode = {{value = "json"}}'
     (tmp_path / "lakelog.toml").write_text(f'root = "{lake.root}"\n[[topics.unknown.sources]]\n{source}')
     result = cli(f"append unknown --config {tmp_path}/lakelog.toml")
-    (warning,) = [line for line in result.err.splitlines() if line.startswith("Warning: ")]
-    assert "no longer has 1 key that the topic has" in warning
+    assert result.code == 2 and "no longer has 1 key that the topic has" in result.err
+    assert "Retention or another writer can be the cause too" in result.err
+    assert lake.topic("unknown").ends() == {0: 4}
 
 
 def test_gaps_without_lost_deletes_are_harmless(lake, broker):
