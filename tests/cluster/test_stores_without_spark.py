@@ -429,7 +429,7 @@ def test_store_that_ignores_the_condition_is_left_to_spark(root: str, proxy: Pro
 
     assert open_native(root, system_clock) is None
     check = next(doctor.check_s3_writers(Settings(root=root)))
-    assert check.state == "warn" and "ignores the condition" in check.found
+    assert check.state == "fail" and "ignores the condition" in check.found
 
 
 @pytest.mark.integration

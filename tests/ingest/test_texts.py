@@ -277,9 +277,10 @@ def test_kafka_messages_are_decoded_in_utc(lake: Lake, tmp_path: Path) -> None:
 @pytest.mark.long
 def test_kafka_message_with_half_of_a_surrogate_pair_names_that(lake: Lake) -> None:
     topic = lake.create_topic("t", key="k INT", value="s STRING")
+    key = b'{"k": 1}'
     value = rb'{"s": "\ud800"}'
     message = lake.spark.sql(
-        f"SELECT CAST('1' AS BINARY) AS key, X'{value.hex()}' AS value, 'source' AS topic, 0 AS partition,"
+        f"SELECT X'{key.hex()}' AS key, X'{value.hex()}' AS value, 'source' AS topic, 0 AS partition,"
         " 0L AS offset, timestamp_millis(1) AS timestamp"
     )
     with pytest.raises(InvalidRecords, match="value has half of a surrogate pair"):
