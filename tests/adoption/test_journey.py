@@ -12,9 +12,7 @@ from tests.sources.kafka.broker import running
 
 pytestmark = [
     pytest.mark.long,
-    pytest.mark.filterwarnings(
-        "ignore:.*(a table of events|Reading the keys as text|The switch will delete)"
-    ),
+    pytest.mark.filterwarnings("ignore:.*(a table of events|Reading the keys as text|The switch will delete)"),
 ]
 PRODUCTION = "journey.orders"
 

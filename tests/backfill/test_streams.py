@@ -112,3 +112,29 @@ def test_expired_messages_are_kept_and_waiting_ones_beat_a_direct_append(place, 
         project.section["value"] = "line INT, email STRING, amount BIGINT"
         project.backfill(undo=True)
         assert project.read() == [(1, 10), (2, 22), (3, 31)]
+
+
+def drop_tests(rows):
+    return rows.filter("email != 'test'")
+
+
+@pytest.mark.integration
+@pytest.mark.parametrize("has_expired", [False, True])
+def test_a_new_transform_filters_messages_unless_kafka_has_lost_any(lake, tmp_path, has_expired):
+    with running(tmp_path / "broker") as broker:
+        messages = []
+        for key, email in [(1, "a"), (2, "test"), (3, "c")]:
+            value = {"line": 1, "email": email, "amount": key * 10}
+            messages.append(Message(0, json.dumps({"id": key}).encode(), json.dumps(value).encode(), NOON))
+        create(broker, "orders")
+        produce(broker, "orders", messages)
+        source = {"kafka": "orders", "bootstrap_servers": broker.address, "decode": {"key": "json", "value": "json"}}
+        project = Project(lake, tmp_path / "unused", sources=[source])
+        project.run()
+        source["transform"] = drop_tests
+        if has_expired:
+            truncate(broker, "orders", {0: 1})
+            assert project.stop(Refused).name == "SOURCE_EXPIRED"
+        else:
+            project.backfill()
+            assert project.read() == [(1, 10), (3, 30)]

@@ -29,7 +29,23 @@ def find_kafka_remainder(topic: TopicContext, source: KafkaSettings) -> Remainde
     skipped = list_reverted_ranges(topic, source)
     if skipped and was_recreated(topic, source):
         skipped = {}
-    return Remainder(read_records=lambda: read_remaining_records(topic, source, skipped), skipped=skipped)
+    return Remainder(
+        # Only a transform can drop a message in a way that the comparison of the records takes for a loss.
+        has_all_input=source.transform is not None and _has_every_offset(topic, source),
+        read_records=lambda: read_remaining_records(topic, source, skipped),
+        skipped=skipped,
+    )
+
+
+def _has_every_offset(topic: TopicContext, source: KafkaSettings) -> bool:
+    """Return whether a first load would read a message at every offset that the topic has read. Counts them all."""
+    if source.starting_offsets:
+        return False
+    connection = reader.Connection.of(source)
+    ends = reader.fetch_end_offsets(topic.spark, connection)
+    spans = {(source.topic, index): (reader.EARLIEST, end) for index, end in ends.items()}
+    messages = reader.count_messages(topic.spark, connection, spans).total()
+    return messages == sum(ends.values()) and not was_recreated(topic, source)
 
 
 def read_remaining_records(topic: TopicContext, source: KafkaSettings, skipped: Skipped) -> DataFrame:
