@@ -11,6 +11,7 @@ from lakelog.api.binding.context import TopicContext
 from lakelog.errors import InvalidRequest, extend_message
 from lakelog.log.stored_rows import LedgerRow
 from lakelog.metadata import skipped_input
+from lakelog.metadata.pause import stop_if_paused
 from lakelog.metadata.tail import read_log_end
 from lakelog.model.hazards import Hazard, allow_hint, apply_policy
 from lakelog.model.hints import spell_command
@@ -77,6 +78,8 @@ def require_released(context: TopicContext, sources: Sequence[Source]) -> None:
         return
     # Another process may have released it since this one read the properties.
     context.refresh()
+    # A restore that pauses the topic wants its runs to wait, and not to fail.
+    stop_if_paused(context.name, context.properties)
     waiting: set[str] = set()
     for source in sources:
         entries = [entry for entry in hold.entries if entry.source in source.identities]
