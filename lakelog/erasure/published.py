@@ -13,6 +13,8 @@ from lakelog.erasure.change_files import ERASURE_TAG, strip_values
 from lakelog.erasure.old_files import COLUMN_MAPPING, HAS_FEED, OldFiles, count_matching_files, describe_old_files
 from lakelog.errors import LakelogError
 from lakelog.latest.erasure.erased import build_is_listed_sql, build_key_digest_sql, purge_deleted_rows
+from lakelog.metadata.progress import read_progress
+from lakelog.metadata.published_table import identify_lineage
 from lakelog.metadata.tail import read_log_end
 from lakelog.model.log_state import Intent
 from lakelog.model.names import TableRef, quote_identifier
@@ -51,6 +53,16 @@ def count_rows(log: TopicLog, table: TableRef, digests: Collection[str]) -> int:
         return definition.rows.filter(
             build_is_listed_sql(_build_digest_sql(log, Conversion(log.types, definition.schema)), digests)
         ).count()
+
+
+def has_erased_rows(log: TopicLog, table: TableRef, digests: Collection[str]) -> bool:
+    """Return whether rows of the keys have outlasted their erasure. A publish since then has only their new rows."""
+    if not count_rows(log, table, digests):
+        return False
+    state = read_state(log, table)
+    if state is None or state.cursor is None or state.diverged or state.foreign:
+        return True
+    return state.cursor.lineage != identify_lineage(read_progress(log))
 
 
 def delete_keys(log: TopicLog, digests: Collection[str], intent: Intent) -> None:

@@ -203,7 +203,7 @@ def find_places(log: TopicLog, search: Search, *, now: int) -> Places:
             places.held += published.describe_unreached(aimed)
         else:
             data, commit_log = published.describe_files(aimed, owned)
-            if published.count_rows(aimed, owned, target.digests):
+            if published.has_erased_rows(aimed, owned, target.digests):
                 places.held.append(Holder(f"the {aimed.target.noun} {owned}", None, None, PUBLISHED_REMEDY))
             add_data(
                 f"old files and change files of {owned}", data, published.count_files(aimed, owned, target.digests)
