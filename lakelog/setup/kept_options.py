@@ -26,7 +26,11 @@ def find_source(request: SetupRequest, sources: Sequence[dict[str, Any]]) -> dic
     found = []
     for item in sources:
         # A source that names a topic has a location only under a root.
-        if TOPIC not in item and normalize_location(str(parse_source(item, "init", request.folder))) == location:
+        if TOPIC in item:
+            continue
+        # The lake does not remember all of a decode setting, so what is left of it need not be valid.
+        source = parse_source({name: value for name, value in item.items() if name != "decode"}, "init", request.folder)
+        if normalize_location(str(source)) == location:
             found.append(item)
     return min(found, key=lambda item: item.get("pattern") != request.source_table.get("pattern"), default=None)
 

@@ -33,6 +33,7 @@ from lakelog.setup.lookups import add_after
 from lakelog.setup.replacement import Replacement
 from lakelog.setup.setup_plan import Initialization, Section, Store, apply_setup, plan_setup, preview_plan
 from lakelog.setup.topic_setup import Dialog, SetupRequest, derive_section
+from lakelog.sources import loaded_with
 from lakelog.sources.configured import parse_source
 from lakelog.sources.locations import describe_source
 from lakelog.storage import frames
@@ -160,6 +161,8 @@ class TopicStore(Store):
         _require_transform(context, request)
         options = {**stored[LAST_OPTIONS], **_read_settled(context, request)}
         options = {name: value for name, value in options.items() if name not in (TRANSFORM, TRANSFORM_ARGS)}
+        if decode := loaded_with.read_decode(context, request.source):
+            options["decode"] = {**decode, **options.get("decode", {})}
         location = {name: value for name, value in request.source_table.items() if name in LOCATION}
         return {**section, "sources": [{**location, **options}]}
 

@@ -91,6 +91,13 @@ def describe_options(source: Source) -> dict[str, Any]:
     return options
 
 
+def read_decode(context: TopicContext, source: Source) -> dict[str, str]:
+    """Return the last ``decode`` setting of a source, without schema files and the registry's options."""
+    recorded = list_recorded(context, source)
+    options = recorded[-1] if recorded else {}
+    return {name.removeprefix("decode."): value for name, value in options.items() if name.startswith("decode.")}
+
+
 def start_record(sources: Sequence[Source]) -> dict[str, str]:
     """Return the property for a new topic. In a complete record, a source without an entry had no options."""
     definitions = {}

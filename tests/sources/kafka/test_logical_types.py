@@ -238,8 +238,14 @@ def test_existing_topic_keeps_its_encodings_until_it_is_replaced(lake, registry,
         topics.produce(
             broker, "items", [topics.Message(0, b"1", write_json(registry, schema, {"id": 1, "price": "BNI="}))]
         )
-        for replace, price in ((False, "BNI="), (True, Decimal("12.34"))):
-            decode = {"value": "json", "logical.types": str(replace).lower(), **registry.options}
-            lake.run(lake.init("items", f"kafka://{broker.address}/items", decode=decode, yes=True, replace=replace))
+        encoded = {"value": "json", "logical.types": "false", **registry.options}
+        decoded = {**encoded, "logical.types": "true"}
+        for options, price in [
+            ({"decode": encoded}, "BNI="),
+            # The lake remembers the options that a replacement leaves out, apart from the registry's.
+            ({"decode": registry.options, "replace": True}, "BNI="),
+            ({"decode": decoded, "types": "price DECIMAL(10,2)", "replace": True}, Decimal("12.34")),
+        ]:
+            lake.run(lake.init("items", f"kafka://{broker.address}/items", yes=True, **options))
             published = lake.spark.read.format("delta").load(f"{lake.root}/items/published")
             assert published.collect() == [(1, price)]
