@@ -118,7 +118,8 @@ def test_no_checkpoint_that_would_forget_removed_files(stored, monkeypatch, capl
 
 @pytest.mark.long
 def test_compaction_keeps_tokens_ledger_and_restore(lake, clock, tmp_path):
-    topic, source = lake.create_topic("t", key="STRING", value="STRING"), DirectorySource(str(tmp_path / "in"))
+    topic = lake.create_topic("t", key="STRING", value="STRING", settings={"min.cleanable.dirty.ratio": 0.5})
+    source = DirectorySource(str(tmp_path / "in"))
     native = Lake(lake.root, clock=clock).topic("t")
     deliver(tmp_path / "in", "1.ndjson", "a")
     run_lazily(lake, source)

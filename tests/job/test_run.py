@@ -175,7 +175,7 @@ def test_audit_error_names_blocking_rules(
 def test_recording_failure_keeps_outcome(lake: Lake, monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> None:
     lake.create_topic("orders", key="STRING", value="STRING")
 
-    def broken(*args: object) -> None:
+    def broken(*args: object, **options: object) -> None:
         raise OSError("disk full")
 
     monkeypatch.setattr(runs_table, "append", broken)
@@ -296,9 +296,8 @@ def test_snapshot_and_clean_failures(lake: Lake, clock: Clock, monkeypatch: pyte
     from lakelog.metadata import snapshot_registry
     from lakelog.snapshots import take
 
-    topic = lake.create_topic(
-        "orders", key="STRING", value="STRING", settings={"max.snapshot.interval.ms": DAY, "segment.ms": DAY}
-    )
+    settings = {"max.snapshot.interval.ms": DAY, "segment.ms": DAY, "min.cleanable.dirty.ratio": 0.5}
+    topic = lake.create_topic("orders", key="STRING", value="STRING", settings=settings)
     topic.append([{"key": "a", "value": "1"}, {"key": "a", "value": "2"}])
     clock.tick(2 * DAY)
 

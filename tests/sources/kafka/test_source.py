@@ -169,7 +169,7 @@ def test_recreated_topic_that_outgrew_the_position_is_rejected(lake, broker, mir
 
     delete(broker, name)
     create(broker, name, 2)
-    produce(broker, name, [Message(index % 2, b"k", b"v", NOON + 1000) for index in range(12)])
+    produce(broker, name, [Message(index % 2, b"k%d" % index, b"v", NOON + 1000) for index in range(12)])
     with pytest.raises(Refused, match="offset 3 of partition 0 .* is not the message that was read earlier") as error:
         take(topic, source)
     assert (error.value.name, len(log(topic))) == ("SOURCE_REPLACED", 4)
