@@ -12,6 +12,7 @@ from lakelog.latest.fold import add_ranks
 from lakelog.latest.soft_deletes import KEY, is_soft
 from lakelog.model.column_settings import CARRYING_SETTINGS, select_columns
 from lakelog.model.config import CHANGE_ONLY_COLUMNS, INSERT_ONLY_COLUMNS
+from lakelog.model.derived import read_flagged
 from lakelog.model.equality import build_comparable_sql
 from lakelog.model.hints import configure_hint
 from lakelog.model.names import quote_identifier
@@ -79,7 +80,9 @@ def find_dependent_keys(log: TopicLog, records: DataFrame) -> DataFrame:
     has_lost_to_load = ~F.col("wins") & ~F.col("is_own") & F.col("previous.is_own")
     reasons = [F.coalesce(name, select_last_winners(F.col(name))) for name in causes]
     depends = F.col("has_row") & F.array_contains(F.array(*reasons, F.bool_or(has_lost_to_load).over(earlier)), True)
-    others = rows.select(*records.columns, depends.alias("depends")).filter("NOT is_own")
+    # The revert corrects a delete without values of its own, which then shows those of the record before it.
+    only_carries = is_soft() & read_flagged()["keeps"].isNull()
+    others = rows.select(*records.columns, depends.alias("depends")).filter(~F.col("is_own") & ~only_carries)
     return add_ranks(log, others).filter("rank = best AND depends").select(*KEY, "depends")
 
 
