@@ -9,6 +9,7 @@ from collections import deque
 from collections.abc import Iterator, Mapping, Sequence
 from typing import NamedTuple
 
+from lakelog.ingest.files.tasks import get_codec
 from lakelog.log.ledger import LedgerEntry
 from lakelog.model.hazards import Hazard
 from lakelog.model.input_settings import CUT_FILE
@@ -86,7 +87,7 @@ class LineEndings:
         # The marker of a dump in parts vouches for them.
         if load.delivery.has_parts and self._source.done_file and not self._source.parts_by_date:
             return None
-        files = [file for file in load.delivery.files if self._is_csv(file.name)]
+        files = [file for file in load.delivery.files if self._is_csv(file.name) and not self._is_damaged(file)]
         for file in files:
             endings = self._last.get(get_series(file.name)) or self._last.get(None)
             if endings and not self._contents.has_final_break(file) and self._is_break_usual(endings):
@@ -94,6 +95,10 @@ class LineEndings:
         for file in files:
             self.remember(file)
         return None
+
+    def _is_damaged(self, file: File) -> bool:
+        """Return whether a compressed file cannot be unpacked. Its load reports that, or sets it aside."""
+        return bool(get_codec(file.name)) and self._contents.hash_unpacked(file) is None
 
     def _is_break_usual(self, endings: Sequence[_Ending]) -> bool:
         """Return whether the last file had a final line break, and at least as many files had one as lacked it."""
