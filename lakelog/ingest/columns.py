@@ -14,8 +14,9 @@ from lakelog.model.records import FLAT_FIELDS, KAFKA_FIELDS, RECORD_FIELDS, Type
 if TYPE_CHECKING:
     from pyspark.sql.types import StructType
 
-# White space, and the other characters that Delta does not allow in a name. Valid in Python and in Java.
-SEPARATORS = r"[ \t\r\n\xa0,;{}()=]+"
+# White space, the other characters that Delta does not allow in a name, and the backtick, on which its change data
+# feed fails. Valid in Python and in Java.
+SEPARATORS = r"[ \t\r\n\xa0,;{}()=`]+"
 # `fold_name` in SQL, for a variable called name.
 FOLDED_NAME_SQL = f"lower(replace(trim(regexp_replace(name, r'{SEPARATORS}', ' ')), ' ', '_'))"
 # How pandas names an unnamed index in Parquet, and after reading it back from CSV.

@@ -19,7 +19,7 @@ POSTGRESQL = [
         "a_b_drop_table_x",
         f'{ID}, "it\'s" text, "x""y" int, "a.b" int, "t`k" int',
         "(1, 'x', 1, 2, 3)",
-        {},
+        {"t_k": "t`k"},
     ),
     ('"Größe"', "gro_e", f'{ID}, "höhe" int, "名前" text', "(1, 2, '名前 😀')", {}),
     ("audit_log", "audit_log_table", f"{ID}, line text", "(1, E'a\\nb\\t\\\\'), (2, ''), (3, NULL)", {}),
