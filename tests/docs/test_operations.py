@@ -92,14 +92,8 @@ def test_back_up_move_and_return(follow, cli, tmp_path, monkeypatch):
 
     monkeypatch.chdir(tmp_path)
     assert follow(back_up).code == 0
-    stopped = follow(move)
-    assert stopped.code == 4
-    config = CONFIG + ITEMS
-    for source in ("in", "items"):
-        name = f'name = "{tmp_path}/shop/{source}"'
-        assert name in stopped.err
-        config = config.replace(f'"./{source}"', f'"./{source}", {name}')
-    Path("lakelog.toml").write_text(config)
+    moved = follow(move)
+    assert (moved.code, "Nothing to do: orders, items" in moved.out) == (0, True)
     deliver("3.csv", "1002,20")
     write_deltalake("items", pyarrow.table({"id": [2], "amount": [2]}), mode="append")
     assert "items: append: 1 record" in run(cli, "run --all").out

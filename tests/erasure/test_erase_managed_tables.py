@@ -155,6 +155,9 @@ def test_column_mapping_and_restore_under_a_path(lake, clock, monkeypatch):
     version, result = topic.merge().version, topic.erase("ann")
     assert f"old files of {topic.bronze}, which uses column mapping: not searched" in [h.where for h in result.held]
     clock.tick(DAY)
+    # Without a later change, the restore would have nothing to do.
+    topic.append([{"key": "bob", "value": "later"}])
+    topic.merge()
     topic.restore(version)
     files = tables.read(lake.spark, topic.silver).inputFiles()
     stored = str([pyarrow.parquet.ParquetFile(strip_file_scheme(file)).read().to_pylist() for file in files])

@@ -51,10 +51,8 @@ def test_setup_orders_a_join_whatever_the_file_says(spark, cli, tmp_path, monkey
     run(cli, "publish people")
     assert "Did you mean people?" in run(cli, f"init orders ./bronze {CHOICES} --after peopel", 2).err
     assert "Using --after people." in run(cli, f"init orders ./bronze {CHOICES} --transform silver:clean").err
-    assert (
-        "Remove orders from topics.people.after"
-        in run(cli, f"init people ./people {CHOICES} --no-sync --after orders", 2).err
-    )
+    cyclic = run(cli, f"init people ./people {CHOICES} --no-sync --after orders", 2)
+    assert "people after orders after people. Remove people from topics.orders.after" in cyclic.err
     head, *sections = Path("lakelog.toml").read_text().split("[topics.")
     Path("lakelog.toml").write_text("[topics.".join([head, *reversed(sections)]))
 

@@ -44,7 +44,7 @@ def test_nightly_runs_and_status_page(lake: Lake, clock: Clock, cli: Callable[..
         partitions=2,
         settings={"segment.ms": DAY, "max.snapshot.interval.ms": 2 * DAY},
     )
-    source = DirectorySource(str(tmp_path / "in"))
+    source = DirectorySource(str(tmp_path / "in"), sync=False)
     for night in range(3):
         write(tmp_path / "in", f"{night}.ndjson", *(f"k{number}" for number in range(night, night + 9)))
         clock.tick(DAY)

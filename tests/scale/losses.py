@@ -12,7 +12,14 @@ def list_checkpoints(spark):
 
 def remove_checkpoint_blocks(spark, keep=frozenset()):
     """Remove the blocks of local checkpoints, as the loss of their executors would."""
-    master = spark._jsc.sc().env().blockManager().master()
+    # Py4J lists an object's methods, which fails for SparkEnv: from Spark 4.3 on, one needs a class that no jar has.
+    jvm = spark._jvm
+    env = spark._jsc.sc().env()
+    find_class = jvm.org.apache.spark.util.Utils.getContextOrSparkClassLoader().loadClass
+    signature = jvm.java.lang.invoke.MethodType.methodType(find_class("org.apache.spark.storage.BlockManager"))
+    lookup = jvm.java.lang.invoke.MethodHandles.publicLookup()
+    getter = lookup.findVirtual(find_class("org.apache.spark.SparkEnv"), "blockManager", signature)
+    master = getter.invokeWithArguments([env]).master()
     for number in list_checkpoints(spark) - keep:
         master.removeRdd(number, True)
 

@@ -19,7 +19,9 @@ def test_replacement_advises_adopting_again(spark, lake, tmp_path):
     with pytest.warns(LakelogWarning) as caught:
         lake.init("orders", str(folder), **choices, replace=True, lost_rows="keep")
     assert any("repeat adopt with replace=True" in str(warning.message) for warning in caught)
+    assert spark.read.format("delta").load(table).collect() == [(1, "sent")]
 
+    spark.sql(f"UPDATE delta.`{table}` SET name = 'edited'")
     with pytest.warns(LakelogWarning) as caught:
         adopted = lake.adopt("orders", table, source=str(folder), **choices, starting_after="day1.csv", replace=True)
     assert any("start again from the rows of" in str(warning.message) for warning in caught)

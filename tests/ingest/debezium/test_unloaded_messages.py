@@ -24,7 +24,7 @@ def test_snapshot_spares_the_keys_of_quarantined_rows(lake, tmp_path, cli, monke
     with command_line_hints(), pytest.raises(InvalidRequest, match="lack 1 key, but none was deleted") as stopped:
         append(topic, tmp_path, *rest, options=options)
     monkeypatch.setenv("LAKELOG_ROOT", lake.root)
-    run_printed(cli, str(stopped.value))
+    run_printed(cli, str(stopped.value), "topic configure")
     assert SPARED_KEYS in append(topic, tmp_path, *rest, options=options)
     assert read_rows(topic) == [(1, 1), (2, 2), (3, 1)]
 

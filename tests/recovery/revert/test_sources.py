@@ -27,7 +27,8 @@ def test_one_file_of_a_nightly_run_is_reverted_and_corrected(lake, tmp_path, cli
     topic, source = create(lake, {"publish.table": str(tmp_path / "flat")}, partitions=2), tmp_path / "in"
     for name, v, ids in (("1.csv", "first", range(1, 7)), ("2.csv", "bad", range(1, 9)), ("3.csv", "good", [2])):
         write(source / name, v, ids)
-    append_from(get_context(topic), [DirectorySource(str(source))])
+    # Files that may be full dumps would load one by one.
+    append_from(get_context(topic), [DirectorySource(str(source), sync=False)])
     (tmp_path / "lakelog.toml").write_text(f'root = "{lake.root}"\n[topics.t]\nsources = ["./in"]\n')
     nightly = ["run", "t", "--json", "--config", str(tmp_path / "lakelog.toml")]
     # The command's clock is years ahead of the append, so the segment is old enough to clean.

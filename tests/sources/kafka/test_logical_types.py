@@ -243,7 +243,7 @@ def test_existing_topic_keeps_its_encodings_until_it_is_replaced(lake, registry,
         for options, price in [
             ({"decode": encoded}, "BNI="),
             # The lake remembers the options that a replacement leaves out, apart from the registry's.
-            ({"decode": registry.options, "replace": True}, "BNI="),
+            ({"decode": {"value": "json", **registry.options}, "replace": True}, "BNI="),
             ({"decode": decoded, "types": "price DECIMAL(10,2)", "replace": True}, Decimal("12.34")),
         ]:
             lake.run(lake.init("items", f"kafka://{broker.address}/items", yes=True, **options))

@@ -117,5 +117,8 @@ def test_versions_outside_the_history_are_not_skipped(lake: Lake, spark: SparkSe
     with pytest.raises(Refused, match="does not reach back to version 1"):
         append_from(get_context(topic), [TableSource(table)])
     assert keys(topic) == ["a"]
+    with pytest.raises(InvalidRequest, match="Keys that have left the table since then would stay live") as stop:
+        append_from(get_context(topic), [TableSource(table, name="again")])
+    topic.resume(accept=stop.value.details["accept"])
     append_from(get_context(topic), [TableSource(table, name="again")])
     assert sorted(keys(topic)) == ["a", "a", "b", "c"]

@@ -85,7 +85,7 @@ UNREADABLE = ("latest {0} --at 99 --json", "latest {0} --at 99999999999999999999
 # Commands that need records, and commands that need a snapshot.
 OF_RECORDS, OF_SNAPSHOTS = re.compile(r"--offset|--at 1"), re.compile(r"snapshot describe|--at (first|latest)")
 # Output that depends on the wall clock.
-WAITING = re.compile(r'"(unmerged_)?age_ms": \d+|"time-since-last-run-ms": \d+|\b\d+ (d|h|min|s)\b')
+WAITING = re.compile(r'"(unmerged_age|age|overdue)_ms": \d+|"time-since-last-run-ms": \d+|\b\d+ (d|h|min|s)\b')
 
 
 @pytest.fixture(scope="module")
