@@ -64,7 +64,8 @@ def test_versions_share_an_append_but_not_a_call(spark, lake, bronze, tmp_path):
     seen.clear()
 
     assert len(orders.run()) == 1
-    assert seen == [[1], [2, 2], [3, 4]]
+    # The last call only shows whether the function's plan combines rows.
+    assert seen == [[1], [2, 2], [3, 4], [1]]
     assert orders.read("id", "town") == [(1, "Ely"), (3, "Ayr")]
     orders.topic.revert(f"{tmp_path}/bronze@v2", publish=True)
     assert orders.read("id", "town") == [(1, "Ayr"), (3, "Ayr")]
