@@ -23,7 +23,8 @@ def test_replacement_advises_adopting_again(spark, lake, tmp_path):
 
     spark.sql(f"UPDATE delta.`{table}` SET name = 'edited'")
     with pytest.warns(LakelogWarning) as caught:
-        adopted = lake.adopt("orders", table, source=str(folder), **choices, starting_after="day1.csv", replace=True)
+        position = {"source": str(folder), "starting_after": "day1.csv"}
+        adopted = lake.adopt("orders", table, **position, **choices, replace=True, accept_differences=True)
     assert any("start again from the rows of" in str(warning.message) for warning in caught)
     lake.run(adopted.configuration)
     assert spark.read.format("delta").load(table).collect() == [(1, "edited")]

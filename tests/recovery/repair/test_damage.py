@@ -288,11 +288,11 @@ def test_replaced_topic_misses_its_inherited_erasure(shop, spark):
     shop.run("doctor")
     shutil.rmtree(shop.lake / "_lakelog/erased")
     assert "lacks 1 erasure" in shop.run("doctor", code=2)
-    deliver(shop.template, "2.csv", ["7,70,9,U"])
+    deliver(shop.template, "9.csv", ["7,70,9,U"])
     assert shop.follow(shop.run("run orders", code=70)) == PAUSES
     Lake(spark, str(shop.lake)).topic("orders").erase({"id": 5})
     shop.run("run orders")
-    assert sorted(shop.read()) == [1, 2, 3, 4, 7]
+    assert shop.read() == {**TODAY, 7: 70}
 
 
 def test_copy_gets_its_erasure_back_from_the_original(shop, spark):
