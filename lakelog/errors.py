@@ -102,9 +102,9 @@ def edit_message(error: LakelogError, edit: Callable[[str], str]) -> None:
     error._set_parts(edit(error.problem), edit(error.effect), edit(error.fix))
 
 
-def extend_message(error: LakelogError, *, before: str = "", after: str = "") -> None:
-    """Put what a caller knows, such as the work already done, before or after an error's message."""
-    error._set_parts(join_sentences(before, error.problem), error.effect, join_sentences(error.fix, after))
+def extend_message(error: LakelogError, *, before: str = "", first_fix: str = "", after: str = "") -> None:
+    """Put what a caller knows, such as the work already done, before an error's message or its fix, or after both."""
+    error._set_parts(join_sentences(before, error.problem), error.effect, join_sentences(first_fix, error.fix, after))
 
 
 def join_sentences(*sentences: str) -> str:

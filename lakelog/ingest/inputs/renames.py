@@ -103,7 +103,8 @@ def _add_advice(error: LakelogError, log: TopicLog, source: TabularInput | Recor
         aliases = format_aliases(parse_aliases(log.config.text(ALIASES)) | pairs)
         renamings = " and ".join(f"{old} is now called {new}" for new, old in pairs.items())
         command = configure_hint(log.name, ALIASES, aliases)
-        extend_message(error, after=f"If {renamings}, accept both names from now on with {command}.")
+        # It comes first, because the commands that accept the input as it is would split the column's values.
+        extend_message(error, first_fix=f"If {renamings}, accept both names from now on with {command}.")
         error.details = {**error.details, "aliases": aliases}
 
 
