@@ -13,6 +13,10 @@ SECTION = {
 }
 
 
+def drop_tests(rows):
+    return rows.filter("email != 'test'")
+
+
 class Project:
     """A topic of a lake, with its section as a mapping."""
 

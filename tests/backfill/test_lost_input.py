@@ -26,7 +26,7 @@ from lakelog.sources.configured import parse_source
 from lakelog.sources.kafka import offsets
 from lakelog.sources.remainder import Remainder
 from lakelog.sources.table.remainder import find_unjudged_removal
-from tests.backfill.project import Project
+from tests.backfill.project import Project, drop_tests
 from tests.compaction.topics import DAY
 
 pytestmark = pytest.mark.filterwarnings("ignore::lakelog.LakelogWarning")
@@ -141,10 +141,6 @@ def test_only_a_run_can_judge_a_waiting_removal_without_a_setting(options, consu
     commits = {number: SimpleNamespace(version=number, may_remove_rows=number == 2) for number in range(4)}
     source = parse_source({"table": "/t", **options}, "source", "/")
     assert find_unjudged_removal(source, commits, consumed) == version
-
-
-def drop_tests(rows):
-    return rows.filter("email != 'test'")
 
 
 @pytest.mark.long

@@ -6,7 +6,7 @@ import pytest
 from pyspark.sql import functions as F
 
 from lakelog import InvalidConfig, Refused
-from tests.backfill.project import Project
+from tests.backfill.project import Project, drop_tests
 from tests.conftest import NOON
 from tests.sources.kafka.broker import running
 from tests.sources.kafka.topics import Message, create, produce, truncate
@@ -112,10 +112,6 @@ def test_expired_messages_are_kept_and_waiting_ones_beat_a_direct_append(place, 
         project.section["value"] = "line INT, email STRING, amount BIGINT"
         project.backfill(undo=True)
         assert project.read() == [(1, 10), (2, 22), (3, 31)]
-
-
-def drop_tests(rows):
-    return rows.filter("email != 'test'")
 
 
 @pytest.mark.integration

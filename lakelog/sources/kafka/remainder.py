@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Mapping, Sequence
 from typing import TYPE_CHECKING
 
 from lakelog.api.binding.context import TopicContext
@@ -27,25 +27,34 @@ if TYPE_CHECKING:
 def find_kafka_remainder(topic: TopicContext, source: KafkaSettings) -> Remainder:
     """Offer the messages without the reverted ones. In a recreated Kafka topic, their offsets have other messages."""
     skipped = list_reverted_ranges(topic, source)
-    if skipped and was_recreated(topic, source):
+    # Only a transform can drop a message in a way that the comparison of the records takes for a loss.
+    has_all_input = source.transform is not None and _has_every_offset(topic, source)
+    if (skipped or has_all_input) and was_recreated(topic, source):
         skipped = {}
+        has_all_input = False
     return Remainder(
-        # Only a transform can drop a message in a way that the comparison of the records takes for a loss.
-        has_all_input=source.transform is not None and _has_every_offset(topic, source),
+        has_all_input=has_all_input,
         read_records=lambda: read_remaining_records(topic, source, skipped),
         skipped=skipped,
     )
 
 
 def _has_every_offset(topic: TopicContext, source: KafkaSettings) -> bool:
-    """Return whether a first load would read a message at every offset that the topic has read. Counts them all."""
+    """Return whether a first load would read a message at every offset.
+
+    Cost: counts the messages, unless retention has removed the first. If all are there, that saves their comparison.
+    """
     if source.starting_offsets:
         return False
     connection = reader.Connection.of(source)
     ends = reader.fetch_end_offsets(topic.spark, connection)
-    spans = {(source.topic, index): (reader.EARLIEST, end) for index, end in ends.items()}
-    messages = reader.count_messages(topic.spark, connection, spans).total()
-    return messages == sum(ends.values()) and not was_recreated(topic, source)
+    if any(reader.fetch_first_offsets(topic.spark, connection, list(ends), ends).values()):
+        return False
+    return reader.count_messages(topic.spark, connection, _span_all(source, ends)).total() == sum(ends.values())
+
+
+def _span_all(source: KafkaSettings, ends: Mapping[int, int]) -> reader.TopicSpans:
+    return {(source.topic, index): (reader.EARLIEST, end) for index, end in ends.items()}
 
 
 def read_remaining_records(topic: TopicContext, source: KafkaSettings, skipped: Skipped) -> DataFrame:
@@ -53,10 +62,9 @@ def read_remaining_records(topic: TopicContext, source: KafkaSettings, skipped: 
     connection = reader.Connection.of(source)
     decoding = Decoding.of(source.decode, f"{source}: decode")
     ends = reader.fetch_end_offsets(topic.spark, connection)
-    spans = {(source.topic, index): (reader.EARLIEST, end) for index, end in ends.items()}
     with reader.translate_errors(connection), translate_mapping_errors(source.mapping):
         present = select_present(topic, connection, skipped, at={}, ends=ends)
-        messages = drop_skipped(reader.read_remaining(topic.spark, connection, spans), present)
+        messages = drop_skipped(reader.read_remaining(topic.spark, connection, _span_all(source, ends)), present)
         for index, offset in source.starting_offsets.items():
             messages = messages.filter((F.col("partition") != index) | (F.col("offset") >= offset))
         return decode_messages(topic, messages, decoding, source)
