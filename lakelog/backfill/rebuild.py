@@ -28,6 +28,7 @@ from lakelog.log import ledger
 from lakelog.log.ledger import SourceToken
 from lakelog.log.loads import Appends
 from lakelog.metadata import snapshot_registry, verdicts
+from lakelog.metadata.adoption import Takeover
 from lakelog.metadata.progress import read_progress
 from lakelog.metadata.tail import scan_log_end
 from lakelog.model.hazards import Affected
@@ -38,7 +39,7 @@ from lakelog.model.results.backfills import Backfilled, RowDifferences
 from lakelog.model.targets import CURRENT, HISTORY, Target
 from lakelog.model.text import format_count
 from lakelog.model.topic_log import TopicLog
-from lakelog.model.topic_properties import ACCEPTED, SKIPPED_INPUT, TAKEOVER
+from lakelog.model.topic_properties import ACCEPTED, SKIPPED_INPUT
 from lakelog.publishing import ownership, target
 from lakelog.sources import loaded_with
 from lakelog.sources.append import try_record
@@ -173,6 +174,7 @@ class Rebuild(Successor):
         self.audit(new)
         differences = self.compare(new)
         self._review_keys(live, new, changes, differences)
+        self._review_adopted_rows(live, differences)
         result = Backfilled(
             self.name,
             self.options.dry_run,
@@ -242,12 +244,6 @@ class Rebuild(Successor):
         lost_periods.review_history(
             live.log, lambda: lost.count_periods(kept), history_table, self._build_history_review()
         )
-        if TAKEOVER in live.properties:
-            self.warn(
-                "it has adopted a table. Loading the source again can lose manual edits, and the values of kept and"
-                " insert-only columns. To start again from the table's rows instead, repeat adopt with"
-                f" {spell_option('replace')}."
-            )
         for notice in lost.list_notices():
             self.warn(notice)
         if not moving.keeps_history(live.spark, live.silver):
@@ -368,6 +364,22 @@ class Rebuild(Successor):
                 " those rows from the sources.",
                 name=MAY_RETURN,
             )
+
+    def _review_adopted_rows(self, live: TopicContext, differences: RowDifferences) -> None:
+        """Stop before the first backfill of an adopted table changes rows, whose values no source may have."""
+        takeover = Takeover.parse(live.properties)
+        rows = differences.changed + differences.removed
+        if takeover is None or takeover.is_reloaded or not rows:
+            return
+        problem = (
+            f"it has adopted a table, in which the backfill changes or removes {format_count(rows, 'row')}. That can"
+            " lose manual edits, and the values of kept and insert-only columns. To start again from the table's rows"
+            f" instead, repeat adopt with {spell_option('replace')}."
+        )
+        if self.options.dry_run:
+            self.warn(problem)
+        else:
+            self.require_confirmed(f"{problem} Otherwise check the rows that a dry run shows.", name=INPUT_LOST)
 
     def _is_repeat(self) -> bool:
         """Return whether the live topic has just been built from the same section. A switch would end its undo."""

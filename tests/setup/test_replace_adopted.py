@@ -2,11 +2,12 @@
 
 import pytest
 
-from lakelog import LakelogWarning
+from lakelog import LakelogWarning, Refused
 
 pytestmark = pytest.mark.long
 
 
+@pytest.mark.filterwarnings("ignore::lakelog.LakelogWarning")
 def test_replacement_advises_adopting_again(spark, lake, tmp_path):
     table = str(tmp_path / "production")
     spark.sql("SELECT 1L AS id, 'edited' AS name").write.format("delta").save(table)
@@ -16,15 +17,17 @@ def test_replacement_advises_adopting_again(spark, lake, tmp_path):
     choices = {"key_columns": "id", "order_by": "none"}
     lake.adopt("orders", table, key_columns="id")
 
-    with pytest.warns(LakelogWarning) as caught:
+    with pytest.raises(Refused, match="changes or removes 1 row.*repeat adopt with replace=True"):
         lake.init("orders", str(folder), **choices, replace=True, lost_rows="keep")
-    assert any("repeat adopt with replace=True" in str(warning.message) for warning in caught)
-    assert spark.read.format("delta").load(table).collect() == [(1, "sent")]
 
-    spark.sql(f"UPDATE delta.`{table}` SET name = 'edited'")
     with pytest.warns(LakelogWarning) as caught:
         position = {"source": str(folder), "starting_after": "day1.csv"}
         adopted = lake.adopt("orders", table, **position, **choices, replace=True, accept_differences=True)
     assert any("start again from the rows of" in str(warning.message) for warning in caught)
     lake.run(adopted.configuration)
     assert spark.read.format("delta").load(table).collect() == [(1, "edited")]
+
+    with pytest.warns(LakelogWarning) as caught:
+        lake.init("orders", str(folder), **choices, replace=True, confirm=True)
+    assert any("can lose manual edits" in str(warning.message) for warning in caught)
+    assert spark.read.format("delta").load(table).collect() == [(1, "sent")]

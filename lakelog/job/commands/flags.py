@@ -106,7 +106,9 @@ class BackfillFlags(Flags):
         "What to do with rows that no source can deliver again, if the mapping has changed.",
         choices=("keep", "drop"),
     )
-    confirm: bool = flag(False, "Go ahead although the history table loses periods, or erased input may return.")
+    confirm: bool = flag(
+        False, "Go ahead although history or an adopted table's edits are lost, or erased input may return."
+    )
 
     def backfill(
         self,

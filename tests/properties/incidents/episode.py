@@ -137,7 +137,7 @@ class Episode:
         self.is_replaced = True
         source = after.source
         self.earlier_uuid = self.operator.topic.uuid
-        if source.keeps != FILES and self.model.state.reverted and self.model.gone:
+        if source.is_adopted or (source.keeps != FILES and self.model.state.reverted and self.model.gone):
             keywords["confirm"] = True
         said = self.operator.init(self.feed.location, source.kind, replace=True, **self.feed.options, **keywords)
         self.story += [f"  {warning}" for warning in re.findall("Warning: .*", said)]
