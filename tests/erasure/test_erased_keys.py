@@ -74,7 +74,7 @@ def test_a_replaced_topic_leaves_the_key_out(lake, tmp_path):
     (tmp_path / "in/dump.csv").write_text("id,email\n1,a\n2,b\n")
     with pytest.warns(LakelogWarning) as warned:
         config = lake.init("members", tmp_path / "in", key_columns="id", sync=True, replace=True)
-    assert any("1 erased key" in str(warning.message) for warning in warned)
+    assert LEFT_OUT in " ".join(str(warning.message) for warning in warned)
     lake.run(config)
     assert read_rows(lake.topic("members")) == [(2, "b")]
 

@@ -22,6 +22,8 @@ from tests.job.catalogs import Orders, act_as_another_process, count_started_job
 
 pytestmark = pytest.mark.long
 ALL_WORK = ["append", "merge", "publish"]
+# With a ratio of its own, a topic does not postpone a clean that removes little.
+EAGER_CLEANING = {"min.cleanable.dirty.ratio": 0.5}
 # The Spark jobs of a run in a warm session: with a file of changes, and with nothing new.
 BUDGETS = {"catalog": (25, 5), "path": (16, 0)}
 
@@ -100,6 +102,7 @@ def test_values_that_are_handed_on_equal_those_in_the_tables(catalog, clock, tmp
 
 
 def test_later_runs_see_the_restore_and_revert_of_another_process(orders):
+    orders.topic.configure(EAGER_CLEANING)
     orders.topic.snapshot("first")
     orders.deliver("2.csv", {2: "paid"})
     assert orders.run() == ALL_WORK
@@ -148,7 +151,7 @@ def test_a_run_never_publishes_over_a_newer_publish(orders, monkeypatch):
 
 def test_the_next_process_gets_the_cleaners_findings_from_the_report(catalog, clock, tmp_path, monkeypatch):
     monkeypatch.setenv(READER_VARIABLE, "spark")
-    orders = Orders.create(catalog, tmp_path / "in", **{"publish.table": False, "segment.ms": 5000})
+    orders = Orders.create(catalog, tmp_path / "in", **{"publish.table": False, "segment.ms": 5000, **EAGER_CLEANING})
 
     def run_in_new_process():
         with act_as_another_process():

@@ -76,7 +76,8 @@ def test_a_late_dump_loads_after_the_newer_one_is_reverted(enter):
 
 def test_a_file_that_is_corrected_without_a_revert_gets_advice(enter):
     deliver("d1.csv", "1,1")
-    enter(INIT)
+    # In any other order, the changed file would stop the run.
+    enter(f"{INIT} --file-order arrival")
     enter("run --all")
     deliver("d2.csv", "2,0", "3,0", "9,0")
     deliver("d3.csv", "3,3")

@@ -172,6 +172,7 @@ def test_the_advice_keeps_a_version_of_a_delta_source_out(lake, tmp_path):
     assert (names(restored.reloading), restored.lost) == (["version 1", "version 2"], [])
     follow(lake, *restored.keep_out)
     assert [append_from(get_context(topic), [source])[0].records for _ in range(2)] == [1, 0]
+    topic.merge()
     assert (read_live(topic), topic.verify().problems) == ({"a": "1", "c": "1"}, [])
 
 

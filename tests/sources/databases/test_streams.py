@@ -105,6 +105,7 @@ def test_directory_of_messages(cli, here, reads):
     bad = write_lines(folder, change("cars", "c", 4, "ok", 80), change("vans", "c", "x", "bad", 90))
     assert f"{bad}, line 2" in run(cli, "run --all", 2).err and len(read_rows("cars")) == 2
     os.remove(bad)
+    run_printed(cli, run(cli, "run --all", 2).err, "resume vans")
     run(cli, f"revert logs {os.path.basename(second)} --yes")
     assert list_appended(run_json(cli, "run --all")) == {} and read_rows("logs") == [(1, "first")]
 
