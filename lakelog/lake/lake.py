@@ -468,8 +468,8 @@ class Lake(BaseLake):
             undo: Bring back the topic from before the last backfill, with its snapshots.
             lost_rows: ``"keep"`` or ``"drop"`` the rows that no source can deliver again. By default they are kept if
                 the mapping and the transform are unchanged, and stop the call otherwise.
-            confirm: Go ahead although the history table loses periods, the rows of an adopted table change, or erased or
-                reverted input may return.
+            confirm: Go ahead although the history table loses periods, the rows of an adopted table change, or erased
+                or reverted input may return.
 
         Returns:
             The ``differences`` from the published rows, with counts by column and examples.

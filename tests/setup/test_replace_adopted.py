@@ -19,15 +19,17 @@ def test_replacement_advises_adopting_again(spark, lake, tmp_path):
 
     with pytest.raises(Refused, match="changes or removes 1 row.*repeat adopt with replace=True"):
         lake.init("orders", str(folder), **choices, replace=True, lost_rows="keep")
+    assert spark.read.format("delta").load(table).collect() == [(1, "edited")]
 
+    with pytest.warns(LakelogWarning) as caught:
+        lake.init("orders", str(folder), **choices, replace=True, lost_rows="keep", confirm=True)
+    assert any("can lose manual edits" in str(warning.message) for warning in caught)
+    assert spark.read.format("delta").load(table).collect() == [(1, "sent")]
+
+    spark.sql(f"UPDATE delta.`{table}` SET name = 'edited'")
     with pytest.warns(LakelogWarning) as caught:
         position = {"source": str(folder), "starting_after": "day1.csv"}
         adopted = lake.adopt("orders", table, **position, **choices, replace=True, accept_differences=True)
     assert any("start again from the rows of" in str(warning.message) for warning in caught)
     lake.run(adopted.configuration)
     assert spark.read.format("delta").load(table).collect() == [(1, "edited")]
-
-    with pytest.warns(LakelogWarning) as caught:
-        lake.init("orders", str(folder), **choices, replace=True, confirm=True)
-    assert any("can lose manual edits" in str(warning.message) for warning in caught)
-    assert spark.read.format("delta").load(table).collect() == [(1, "sent")]

@@ -21,6 +21,7 @@ from lakelog.run.engines import Engines
 from lakelog.sources.databases import chunks, file_feed, kafka_feed, streams
 from tests.ingest.debezium.streams import START_MS, postgresql, write_lines
 from tests.interleaving import run_before_first_call
+from tests.printed import run_printed
 from tests.sources.databases.replicas import list_appended, read_rows, run, run_json
 from tests.sources.databases.workloads import change
 from tests.sources.kafka import topics
