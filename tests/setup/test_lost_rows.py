@@ -39,7 +39,8 @@ def test_vacuumed_versions_of_a_shared_table_are_counted(spark, cli, tmp_path, m
     run(cli, "run --all")
     preview = run_json(cli, "restore orders --to 1 --dry-run")
     assert [item["name"] for item in preview["reloading"]] == ["version 1", "version 2"]
-    assert preview["keep_out"][1].endswith("bronze@v1")
+    (revert,) = preview["keep_out"]
+    assert revert.endswith("bronze@v1")
 
     # Neither another entity's row nor a row without a version stands in for a trimmed one.
     DeltaTable("bronze").delete("id < 3")
