@@ -79,6 +79,8 @@ def test_scheduled_runs_finish_an_interrupted_list(lake, clock, tmp_path, monkey
         lake.topic("people").erase(keys=lake.spark.range(2, 6))
     # The erasure did not get to ask the source, so the next run counts this file as waiting.
     deliver(tmp_path / "in", "d2.csv", "2,secret,2,U")
+    # A report with the erasure's own time would count as one that may quote the keys.
+    clock.tick(1000)
     lake.run(config)
     deliver(tmp_path / "in", "d3.csv", "2,secret,1,I", "4,new,2,I")
 

@@ -89,10 +89,12 @@ def test_replacement_of_a_copy_keeps_the_history_table_that_it_took_over(spark, 
 
 @pytest.mark.long
 def test_replacement_of_a_copy_moves_a_table_on_request(spark, cli):
-    run(cli, f"{hand_over_to_copy(cli)} --set publish.table=true")
+    replacement = hand_over_to_copy(cli)
+    assert "or spell out the new table" in run(cli, f"{replacement} --set publish.table=true", code=2).err
+    run(cli, f"{replacement} --set publish.table=./tiers")
     run(cli, "run --all")
 
-    assert DeltaTable("lake/tiers/published").to_pyarrow_table(engine="datafusion")["plan"].to_pylist() == ["pro"]
+    assert DeltaTable("tiers").to_pyarrow_table(engine="datafusion")["plan"].to_pylist() == ["pro"]
     assert read_plans() == ["free", "pro"]
 
 
@@ -117,7 +119,9 @@ def test_interrupted_replacement_keeps_a_named_history_table_over_connect_in_a_c
             patch.setattr(switch, "finish", die_after(switch.finish, 0))
             with pytest.warns(LakelogWarning), pytest.raises(Killed):
                 lake.init("plans", "./bronze", **choices)
-        lake.run(lake.init("plans", "./bronze", **choices))
+        with pytest.warns(LakelogWarning):
+            config = lake.init("plans", "./bronze", **choices)
+        lake.run(config)
 
         assert lake.topic("plans").config.text("publish.history.table") == f"{schema}.periods"
         assert {row.id for row in client.table(f"{schema}.periods").collect()} == {1, 2}

@@ -71,6 +71,8 @@ TABLES = {
     ),
     "repaired-to-newer-rows": Owned(REWRITABLE, "", {}, writes=("publish_first", "repair_to_newer_rows")),
 }
+# Its delete in the change feed has no values.
+ERASED_KEY = 3
 
 
 class Mirror:
@@ -92,6 +94,9 @@ class Mirror:
         for change in sorted(map(json.loads, lines), key=lambda change: (change["_commit_version"], is_new(change))):
             if is_new(change):
                 rows[change["id"]] = change["qty"]
+            elif change["_change_type"] == "delete" and change["id"] == ERASED_KEY:
+                assert "qty" not in change
+                del rows[ERASED_KEY]
             else:
                 assert rows.pop(change["id"]) == change["qty"]
         return rows
@@ -175,8 +180,8 @@ class Stock:
         self.rows = SECOND
 
     def erase(self) -> None:
-        self.topic.erase({"id": 3})
-        self.rows = {key: qty for key, qty in self.rows.items() if key != 3}
+        self.topic.erase({"id": ERASED_KEY})
+        self.rows = {key: qty for key, qty in self.rows.items() if key != ERASED_KEY}
 
     def maintain(self) -> None:
         self.topic.maintain()

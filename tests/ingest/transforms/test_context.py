@@ -110,15 +110,15 @@ def test_dump_in_parts_and_the_empty_name_of_a_file(lake, tmp_path):
 
 
 @pytest.mark.classic("The CLI starts its own session")
-def test_a_repeated_init_only_warns_of_the_empty_name_of_a_file(spark, cli, tmp_path, monkeypatch):
-    """The topic does not store that column, so its rows are right."""
+def test_a_repeated_init_stops_at_the_empty_name_of_a_file(spark, cli, tmp_path, monkeypatch):
     monkeypatch.chdir(tmp_path)
     write("in/1.csv", "id,qty\n1,1\n")
     write("silver.py", "def clean(df):\n    return df.selectExpr('*', '0 AS file')\n")
     init = "init orders ./in --key-columns id --order-by none --transform silver:clean --select id,qty"
     succeed(cli, init)
     write("silver.py", "def clean(df):\n    return df.selectExpr('*', 'input_file_name() AS file')\n")
-    assert "calls input_file_name(), which is empty here" in succeed(cli, init)
+    stopped = cli(init)
+    assert stopped.code == 2 and "calls input_file_name(), which is empty here" in stopped.err
 
 
 def test_trial_of_a_compacted_table_over_spark_connect(spark, tmp_path, monkeypatch):
