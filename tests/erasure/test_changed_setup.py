@@ -8,6 +8,7 @@ from lakelog.checks.erased_records import MAY_BE_NEW
 from lakelog.erasure.old_files import HAS_FEED, describe_old_files
 from lakelog.ingest.messages.decoding import Decoding
 from lakelog.ingest.messages.kafka import KafkaRecords
+from lakelog.latest.erasure import waiting
 from lakelog.log.ledger import LedgerEntry, SourceToken
 from lakelog.log.source_positions import KafkaOffsets
 from lakelog.maintenance.transfer.reshape import Reshaping
@@ -28,6 +29,10 @@ def test_receipt_names_former_tables_and_a_renamed_source_keeps_old_messages_out
     for name in ("first", "second"):
         assert f"the former published table {tmp_path / name}" in str(receipt.to_dict()["held"])
 
+    # Under its earlier name, the source has told the erasure that nothing waited.
+    context = get_context(topic)
+    unreached = waiting.find_unreached(context.log, context.properties, ["kafka earlier"])
+    waiting.record(context.log, unreached, {"kafka earlier": {}})
     messages = spark.sql(
         "SELECT binary(col1) AS key, binary(to_json(struct(2 AS n))) AS value, timestamp_millis(col2) AS `timestamp`"
         f" FROM VALUES ('a', {clock.now - 1}), ('b', {clock.now + 1})"

@@ -25,7 +25,8 @@ def test_runs_and_recovery_across_the_switch_to_deletion_vectors(spark, tmp_path
             def has_vectors(name):
                 return describe(client, name)["properties"]["delta.enableDeletionVectors"] == "true"
 
-            topic.configure({"publish.deletion.vectors": False})
+            # A file of changes has nearly all keys of so small a table.
+            topic.configure({"publish.deletion.vectors": False, "input.hazards.allowed": "unsynced_dump"})
             orders.run(client)
             original = dict(orders.versions)
             assert not has_vectors(topic.silver.sql())

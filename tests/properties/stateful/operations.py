@@ -770,7 +770,9 @@ def _take_over_folder(episode, live):
     directory.mkdir(parents=True)
     applied = [Message(key, model.fill({"rev": episode.step // 4})) for key in episode.keys]
     (directory / "1.ndjson").write_text("".join(f"{json.dumps(record)}\n" for record in encode(applied)))
-    take_over(get_context(episode.topic), [DirectorySource(str(directory), starting_after="1.ndjson")])
+    take_over(
+        get_context(episode.topic), [DirectorySource(str(directory), starting_after="1.ndjson")], is_accepted=True
+    )
     deleted = {message.key: message for message in applied if message.key not in live and model.strategy == "column"}
     keys = [row["key"]["id"] for row in read_new_records(episode)]
     assert_same("the set of deleted keys", keys, list(deleted))
