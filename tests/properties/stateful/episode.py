@@ -59,8 +59,9 @@ class Episode:
             # With an odd seed, they come once the table counts as large.
             "deletion.vectors.auto" if seed % 2 else "deletion.vectors": seed % 8 >= 4,
             "delete.retention.ms": STEP_MS,
-            # The model keeps what a partial update took from a reverted load, and some records lack a version.
-            "input.hazards.allowed": "derived_rows,empty_order",
+            # The model keeps what a partial update took from a reverted load, has records without a version, and
+            # loads again what a restore has removed.
+            "input.hazards.allowed": "derived_rows,empty_order,restored_input",
         }
         if strategy in ("header", "column"):
             self.config["tombstone.unversioned"] = "win_by_offset" if barriers else "lose"
