@@ -24,7 +24,7 @@ from lakelog.model.mapping import RowMapping, find_references, parse_lift, split
 from lakelog.model.spark_functions import F
 from lakelog.model.text import format_count
 from lakelog.model.topic_log import TopicLog
-from lakelog.storage import frames
+from lakelog.storage import frames, tables
 
 if TYPE_CHECKING:
     from pyspark.sql import DataFrame
@@ -42,13 +42,15 @@ def flag_skipped_rows(
     marking = _mark_instead_of_skipping(mapping)
     if marking is None or not is_reported(log.config, SKIPPED_UPDATE):
         return request
-    try:
-        mapped = apply_mapping(source, marking, log.types, raw=False, ignore_unknown=True)
-        stale = _find_stale_keys(log, mapped.request(log.types, ignore_unknown=True).rows, end, now)
-    except (LakelogError, PySparkException) as error:
-        # The skipped rows need not fit the mapping or the topic.
-        logging.getLogger("lakelog").debug("%s: cannot check the rows that where skips: %s", log.name, error)
-        return request
+    # This is the first read of the input, and so the first to miss a file.
+    with tables.translate_errors(log.name), tables.translate_input_errors():
+        try:
+            mapped = apply_mapping(source, marking, log.types, raw=False, ignore_unknown=True)
+            stale = _find_stale_keys(log, mapped.request(log.types, ignore_unknown=True).rows, end, now)
+        except (LakelogError, PySparkException) as error:
+            # The skipped rows need not fit the mapping or the topic.
+            logging.getLogger("lakelog").debug("%s: cannot check the rows that where skips: %s", log.name, error)
+            return request
     if not stale.count:
         return request
     # Deleting the keys would be unsafe, because ``where`` may select one of several shops that share ids.

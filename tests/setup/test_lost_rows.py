@@ -1,6 +1,7 @@
 """Which rows and loads a Delta table or a Kafka topic can no longer deliver."""
 
 import json
+import re
 from types import SimpleNamespace
 
 import pyarrow
@@ -47,9 +48,13 @@ def test_vacuumed_versions_of_a_shared_table_are_counted(spark, cli, tmp_path, m
     DeltaTable("bronze").vacuum(0, dry_run=False, enforce_retention_duration=False)
     append(1, 2, "customer")
     append(2, None)
-    preview = run(cli, "backfill orders --dry-run --json")
-    assert json.loads(preview.out)["kept"] == 2
-    assert "may no longer have all versions from 0 on" in preview.err
+    stopped = run(cli, "backfill orders --dry-run --json", code=4)
+    assert json.loads(stopped.out)["error"] == "SOURCE_EXPIRED"
+    assert "may no longer have all versions from 0 on" in stopped.err
+
+    file = tmp_path / "lakelog.toml"
+    file.write_text(re.sub(r",? ?starting_version = 0", "", file.read_text()))
+    assert run_json(cli, "backfill orders --dry-run")["kept"] == 2
 
 
 def test_restore_names_an_undeclared_source_as_unchecked():

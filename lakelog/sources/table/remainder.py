@@ -55,8 +55,8 @@ def find_table_remainder(topic: TopicContext, source: TableSettings) -> Remainde
         if _can_repeat_from(topic, source, source.starting_version):
             return Remainder(has_all_rows=True, warnings=warnings, skipped=skipped)
         warnings.append(
-            f"{source} may no longer have all versions from {source.starting_version} on, which would stop the next"
-            f" run. To load its current rows instead, remove {locate_source_option('starting_version')}."
+            f"{source} may no longer have all versions from {source.starting_version} on, which would stop the"
+            f" backfill. To load its current rows instead, remove {locate_source_option('starting_version')}."
         )
     elif source.has_events:
         handover = _plan_handover(topic, source, skipped)
