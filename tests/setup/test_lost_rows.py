@@ -31,6 +31,7 @@ def test_vacuumed_versions_of_a_shared_table_are_counted(spark, cli, tmp_path, m
     init = (
         "init orders ./bronze --key-columns id --order-by rev --delete-when none --yes --where \"entity = 'order'\""
         " --source-option removed_rows=ignore --source-option starting_version=0"
+        " --set input.hazards.allowed=skipped_update,empty_order"
     )
     append(1, 1)
     run(cli, init)
