@@ -30,6 +30,8 @@ def test_cleaned_history_matches_git_tree(lake: Lake, clock: Clock, tmp_path: Pa
     edges = [len(records) * part // PARTS for part in range(PARTS + 1)]
     for low, high in zip(edges, edges[1:], strict=False):
         append_history(topic, tmp_path, {0: records[low:high]})
+    # A clean would close a full segment too.
+    topic.configure({"segment.bytes": 1 << 30})
     last = {record["key"]: (offset, record) for offset, record in enumerate(records)}
     winners = {offset for offset, _ in last.values()}
     deleted = {offset for offset, record in last.values() if record["tombstone"]}
