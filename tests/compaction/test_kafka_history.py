@@ -7,7 +7,6 @@ from typing import TYPE_CHECKING
 
 import pytest
 
-from lakelog.model.config import LONG_MAX
 from tests.conftest import Clock
 from tests.latest.git_history import TYPES, append_history, load_history, read_trees
 from tests.tables import read_versions
@@ -23,19 +22,16 @@ DAY = 86_400_000
 def test_cleaned_history_matches_git_tree(lake: Lake, clock: Clock, tmp_path: Path) -> None:
     history = load_history("kafka")
     records, tree = history.records, history.points[-1][1]
-    # The records are years old, so by default a clean would close the active segment as idle.
-    never_idle = dict.fromkeys(("segment.ms", "max.compaction.lag.ms"), LONG_MAX)
-    settings = {"segment.bytes": 1000, "delete.retention.ms": DAY, **never_idle}
-    topic = lake.create_topic("history", **TYPES, settings=settings)
+    topic = lake.create_topic("history", **TYPES, settings={"segment.bytes": 1000, "delete.retention.ms": DAY})
     edges = [len(records) * part // PARTS for part in range(PARTS + 1)]
     for low, high in zip(edges, edges[1:], strict=False):
         append_history(topic, tmp_path, {0: records[low:high]})
-    # A clean would close a full segment too.
-    topic.configure({"segment.bytes": 1 << 30})
     last = {record["key"]: (offset, record) for offset, record in enumerate(records)}
     winners = {offset for offset, _ in last.values()}
     deleted = {offset for offset, record in last.values() if record["tombstone"]}
     active = edges[-2]
+    # A clean closes a segment whose first record is old, or lies in the future.
+    clock.now = records[active]["timestamp"]
 
     planned = topic.clean(dry_run=True)
     cleaned = topic.clean()
