@@ -28,7 +28,6 @@ from lakelog.log import ledger
 from lakelog.log.ledger import SourceToken
 from lakelog.log.loads import Appends
 from lakelog.metadata import snapshot_registry, verdicts
-from lakelog.metadata.adoption import Takeover
 from lakelog.metadata.progress import read_progress
 from lakelog.metadata.tail import scan_log_end
 from lakelog.model.hazards import Affected
@@ -39,7 +38,7 @@ from lakelog.model.results.backfills import Backfilled, RowDifferences
 from lakelog.model.targets import CURRENT, HISTORY, Target
 from lakelog.model.text import format_count
 from lakelog.model.topic_log import TopicLog
-from lakelog.model.topic_properties import ACCEPTED, SKIPPED_INPUT
+from lakelog.model.topic_properties import ACCEPTED, SKIPPED_INPUT, TAKEOVER
 from lakelog.publishing import ownership, target
 from lakelog.sources import loaded_with
 from lakelog.sources.append import try_record
@@ -366,10 +365,9 @@ class Rebuild(Successor):
             )
 
     def _review_adopted_rows(self, live: TopicContext, differences: RowDifferences) -> None:
-        """Stop before the first backfill of an adopted table changes rows, whose values no source may have."""
-        takeover = Takeover.parse(live.properties)
+        """Stop before a backfill of an adopted table changes rows, whose values no source may have."""
         rows = differences.changed + differences.removed
-        if takeover is None or takeover.is_reloaded or not rows:
+        if TAKEOVER not in live.properties or not rows:
             return
         problem = (
             f"it has adopted a table, in which the backfill changes or removes {format_count(rows, 'row')}. That can"

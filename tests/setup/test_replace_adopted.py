@@ -26,6 +26,12 @@ def test_replacement_advises_adopting_again(spark, lake, tmp_path):
     assert any("can lose manual edits" in str(warning.message) for warning in caught)
     assert spark.read.format("delta").load(table).collect() == [(1, "sent")]
 
+    # An edit can outlast a backfill, so later ones stop too.
+    (folder / "day2.csv").write_text("id,name\n1,later\n")
+    with pytest.raises(Refused, match="changes or removes 1 row"):
+        lake.init("orders", str(folder), **choices, replace=True, lost_rows="keep")
+    (folder / "day2.csv").unlink()
+
     spark.sql(f"UPDATE delta.`{table}` SET name = 'edited'")
     with pytest.warns(LakelogWarning) as caught:
         position = {"source": str(folder), "starting_after": "day1.csv"}
