@@ -99,7 +99,9 @@ def adopt(
     start_over: Annotated[
         bool, typer.Option("--replace", help="Delete the topic, and start again from the table's rows.")
     ] = False,
-    loses_history: setup.LosesHistory = False,
+    loses_history: Annotated[
+        bool, typer.Option("--confirm", help="With --replace, accept that the history table loses periods.")
+    ] = False,
     dry_run: Annotated[
         bool,
         typer.Option("--dry-run", help="Check the table and its keys, show a transform's result, and write nothing."),

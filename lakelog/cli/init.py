@@ -52,7 +52,9 @@ def init(
             "--replace", help="Change what this command names in the topic's section, and backfill the topic."
         ),
     ] = False,
-    loses_history: setup.LosesHistory = False,
+    loses_history: Annotated[
+        bool, typer.Option("--confirm", help="With --replace, accept the loss of history or an adopted table's edits.")
+    ] = False,
     deletion_vectors: DeletionVectors = False,
     history: History = False,
     dry_run: Annotated[bool, typer.Option("--dry-run", help="Show the section, and write nothing.")] = False,

@@ -26,9 +26,6 @@ if TYPE_CHECKING:
     from lakelog.setup.setup_plan import Course, SetupPlan, Store
     from lakelog.setup.topic_setup import Dialog, SetupRequest
 
-LosesHistory = Annotated[
-    bool, typer.Option("--confirm", help="With --replace, accept the loss of history or of an adopted table's edits.")
-]
 DeleteWhen = Annotated[
     str | None, typer.Option(metavar="SQL", help="The condition that marks a row as deleted, or none.")
 ]
