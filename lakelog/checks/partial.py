@@ -38,6 +38,7 @@ from lakelog.model.row_rules import RowRules, evaluate_rules
 from lakelog.model.spark_functions import F
 from lakelog.model.widening import build_struct
 from lakelog.storage import frames
+from lakelog.storage.errors import is_fault_of_query
 
 if TYPE_CHECKING:
     from pyspark.sql import Column, DataFrame, WindowSpec
@@ -151,8 +152,6 @@ def _fill_around_rejected(log: TopicLog, request: Request, records: DataFrame, n
     A record may fail only because of what it inherited, so this repeats until the same records fail twice in a row.
     Each round settles at least one more record of each key.
     """
-    from pyspark.errors import PySparkException
-
     completed = _fill_request(log, request, records)
     hidden = records.select("row_order").limit(0)
     for _ in range(MAX_ROUNDS):
@@ -164,7 +163,9 @@ def _fill_around_rejected(log: TopicLog, request: Request, records: DataFrame, n
             rejected = frames.checkpoint_lazily(checked.filter(~is_accepted(rules)).select("row_order"))
             if not rejected.unionAll(hidden).groupBy("row_order").count().filter("count = 1").count():
                 return completed
-        except PySparkException:
+        except Exception as error:
+            if not is_fault_of_query(error):
+                raise
             # The gate evaluates the rules too, and reports which of them is broken.
             return completed
         hidden = rejected

@@ -6,7 +6,7 @@ import logging
 from dataclasses import replace
 from typing import TYPE_CHECKING
 
-from lakelog.errors import LakelogError
+from lakelog.errors import Invalid
 from lakelog.ingest.inputs.mapping import apply_mapping
 from lakelog.ingest.inputs.opening import ORDER
 from lakelog.ingest.inputs.origin_columns import ORIGIN_COLUMNS
@@ -25,6 +25,7 @@ from lakelog.model.spark_functions import F
 from lakelog.model.text import format_count
 from lakelog.model.topic_log import TopicLog
 from lakelog.storage import frames, tables
+from lakelog.storage.errors import is_fault_of_query
 
 if TYPE_CHECKING:
     from pyspark.sql import DataFrame
@@ -37,8 +38,6 @@ def flag_skipped_rows(
 
     Cost: With ``where``, the input is parsed once more, and the keys of the skipped rows are looked up.
     """
-    from pyspark.errors import PySparkException
-
     marking = _mark_instead_of_skipping(mapping)
     if marking is None or not is_reported(log.config, SKIPPED_UPDATE):
         return request
@@ -47,7 +46,9 @@ def flag_skipped_rows(
         try:
             mapped = apply_mapping(source, marking, log.types, raw=False, ignore_unknown=True)
             stale = _find_stale_keys(log, mapped.request(log.types, ignore_unknown=True).rows, end, now)
-        except (LakelogError, PySparkException) as error:
+        except Exception as error:
+            if not (isinstance(error, Invalid) or is_fault_of_query(error)):
+                raise
             # The skipped rows need not fit the mapping or the topic.
             logging.getLogger("lakelog").debug("%s: cannot check the rows that where skips: %s", log.name, error)
             return request

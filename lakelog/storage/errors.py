@@ -26,6 +26,8 @@ NOT_FOUND_CONDITIONS = (
     "SCHEMA_NOT_FOUND",
     "DELTA_NOT_A_DELTA_TABLE",
 )
+# A data exception, or a call of raise_error.
+INVALID_VALUE = re.compile("SQLSTATE: (22|P0001)")
 NOT_DELTA_CONDITIONS = ("EXPECT_TABLE_NOT_VIEW", "DELTA_ONLY_OPERATION")
 MISSING_CATALOG_CONDITIONS = ("CATALOG_NOT_FOUND", "NO_SUCH_CATALOG", "REQUIRES_SINGLE_PART_NAMESPACE")
 REJECTED_CONDITION = re.compile("UNSUPPORTED|UNRESOLVED_ROUTINE|OPERATION_NOT_ALLOWED")
@@ -149,6 +151,25 @@ def build_vacuumed_version_error(table: object, version: int) -> NotFound:
         " for example by VACUUM.",
         name="SNAPSHOT_NOT_FOUND",
     )
+
+
+def is_fault_of_query(error: BaseException) -> bool:
+    """Return whether Spark rejects a query, or a value in its rows. Any other failure may not happen again."""
+    from pyspark import errors
+
+    rejections = (
+        errors.AnalysisException,
+        errors.ArithmeticException,
+        errors.ArrayIndexOutOfBoundsException,
+        errors.DateTimeException,
+        errors.IllegalArgumentException,
+        errors.PythonException,
+        errors.SparkNoSuchElementException,
+        errors.SparkRuntimeException,
+        errors.SparkUpgradeException,
+        errors.UnsupportedOperationException,
+    )
+    return isinstance(error, rejections) or INVALID_VALUE.search(str(error)) is not None
 
 
 def find_missing_file(error: BaseException | None) -> str | None:

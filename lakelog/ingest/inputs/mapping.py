@@ -68,7 +68,7 @@ from lakelog.model.spark_functions import F
 from lakelog.model.widening import add_fields, build_struct, widen_column
 from lakelog.storage import frames
 from lakelog.storage.error_conditions import has_condition
-from lakelog.storage.errors import summarize_error
+from lakelog.storage.errors import INVALID_VALUE, summarize_error
 from lakelog.storage.workarounds.variables import analyze_with_variables
 
 if TYPE_CHECKING:
@@ -249,7 +249,7 @@ def translate_mapping_errors(mapping: RowMapping) -> Iterator[None]:
     try:
         yield
     except Exception as error:
-        if not mapping or isinstance(error, LakelogError) or not re.search("SQLSTATE: (22|P0001)", str(error)):
+        if not mapping or isinstance(error, LakelogError) or not INVALID_VALUE.search(str(error)):
             raise
         raise InvalidRequest(
             f"A mapping expression failed on a row: {_summarize(error)}", effect=NOTHING_WRITTEN
