@@ -47,8 +47,13 @@ GROWING_STEPS = {
         ("read",),
         "The earlier changes of the same transaction may be anywhere in the log.",
     ),
+    "dms_unknown_key": GrowingStep(
+        "An update from AWS DMS of a key that the topic lacks",
+        ("read",),
+        "The log tells whether the topic has had a full load, and so should have every key.",
+    ),
     "deletes_beside_other_keys": GrowingStep(
-        "A series of deletes in a Delta source whose rows are more or fewer than the topic's keys",
+        "A series of deletes in a Delta source without `removed_rows`, if its rows are more or fewer than the keys",
         ("read", "shuffled"),
         "If any key repeats, the table has events, and trimming it must not delete keys.",
     ),

@@ -31,6 +31,8 @@ pytestmark = [pytest.mark.long, pytest.mark.classic("Spark Connect has no stage 
 ROWS = 2000
 CHANGES = 10
 VALUE = "rev INT, name STRING"
+# A hazard is then still looked for, and the result counts its records.
+WARN = {"input.hazards": "warn"}
 CASES = {}
 
 
@@ -87,7 +89,7 @@ def partial_update(bed, measure):
 
 @case
 def late_partial_update(bed, measure):
-    topic = load(bed)
+    topic = load(bed, WARN)
     topic.append(select_middle(bed, "3 AS rev"), partial=True)
     topic.merge()
     with measure:
@@ -163,7 +165,7 @@ def erased_key(bed, measure):
 
 @case
 def empty_ordering_value(bed, measure):
-    topic = load(bed)
+    topic = load(bed, WARN)
     with measure:
         result = topic.append(select_newest(bed, "if(id % 2 = 0, 2, NULL) AS rev", "'new' AS name"))
     assert list(result.warnings.values()) == [CHANGES // 2]
@@ -172,7 +174,8 @@ def empty_ordering_value(bed, measure):
 @case
 def padded_key(bed, measure):
     text = "lpad(string(id), 8, '0')"
-    topic = load(bed, key="id STRING", rows=select_rows(bed, 0, bed.rows).selectExpr(f"{text} AS id", "rev", "name"))
+    rows = select_rows(bed, 0, bed.rows).selectExpr(f"{text} AS id", "rev", "name")
+    topic = load(bed, WARN, key="id STRING", rows=rows)
     with measure:
         result = topic.append(select_newest(bed).selectExpr(f"concat({text}, ' ') AS id", "rev", "name"))
     assert list(result.warnings.values()) == [CHANGES]
@@ -273,12 +276,12 @@ def database_cursor(bed, measure):
     assert difference.counts["updated"] == difference.counts["unchanged"] == CHANGES // 2
 
 
-def load_table(bed, **options):
+def load_table(bed, removed_rows="delete", **options):
     """Return a merged topic, its source, and the SQL name of the source's table."""
     path = str(bed.folder / "source")
     writer = select_rows(bed, 0, bed.rows).write.format("delta").option("maxRecordsPerFile", ROWS // FILES)
     writer.option("delta.enableChangeDataFeed", "true").save(path)
-    source = TableSource(path, removed_rows="delete", **options)
+    source = TableSource(path, removed_rows=removed_rows, **options)
     topic = bed.lake.create_topic("t", key="id BIGINT", value=VALUE, order_by="rev")
     append_from(get_context(topic), [source])
     topic.merge()
@@ -327,7 +330,9 @@ def deleting_commits(bed, measure):
 
 @case
 def deletes_beside_other_keys(bed, measure):
-    topic, source, table = load_table(bed)
+    topic, source, table = load_table(bed, removed_rows=None)
+    bed.spark.sql(f"UPDATE {table} SET rev = 2 WHERE id = 0")
+    append_from(get_context(topic), [source])
     topic.append(select_rows(bed, bed.rows, bed.rows + 1))
     for back in (1, 2, 3):
         bed.spark.sql(f"DELETE FROM {table} WHERE id = {bed.rows - back}")
@@ -423,13 +428,23 @@ def maxwell_inserts(bed, measure):
         insert("3", range(bed.rows - 1, bed.rows + CHANGES), 200)
 
 
-@case
-def dms_update(bed, measure):
+def update_through_dms(bed, measure, end):
+    """Update the keys from the newest ones up to ``end``, and return the warnings."""
     topic = load(bed, order_by=None)
-    rows = [{"id": key, "rev": 2, "name": "new"} for key in range(bed.rows - CHANGES, bed.rows + 1)]
+    rows = [{"id": key, "rev": 2, "name": "new"} for key in range(bed.rows - CHANGES, end)]
     file = write_records(bed, "1", *[{"data": row, "metadata": {"operation": "update"}} for row in rows])
     with measure:
-        assert topic.append(file, decode="dms").warnings == {f"{key_updates.UNKNOWN_KEYS} {key_updates.REMEDY}": 1}
+        return topic.append(file, decode="dms").warnings
+
+
+@case
+def dms_update(bed, measure):
+    assert update_through_dms(bed, measure, bed.rows) == {}
+
+
+@case
+def dms_unknown_key(bed, measure):
+    assert update_through_dms(bed, measure, bed.rows + 1) == {f"{key_updates.UNKNOWN_KEYS} {key_updates.REMEDY}": 1}
 
 
 @pytest.mark.filterwarnings("ignore::lakelog.LakelogWarning")
