@@ -8,7 +8,7 @@ import pytest
 from lakelog import Lake
 from lakelog.latest import compare, layout
 from lakelog.model import limits
-from lakelog.model.config import ALL_VECTORS
+from lakelog.model.config import ALL_VECTORS, PUBLISHED_VECTORS
 from lakelog.model.topic_defaults import PRIVATE_LATEST
 from lakelog.publishing import changes, writing
 from tests.scale.metrics import record_stages
@@ -126,7 +126,7 @@ def test_a_large_batch_shuffles_little_more_than_a_merge_by_hand(session, tmp_pa
     session.conf.set("spark.sql.autoBroadcastJoinThreshold", "-1")
     texts = ["md5(string(id * 7 + {0})) AS note", "md5(string(id * 11 + {0})) AS name"]
     first, second = ([text.format(rev) for text in texts] for rev in (1, 2))
-    settings = ALL_VECTORS if has_vectors else PRIVATE_LATEST
+    settings = ALL_VECTORS if has_vectors else {**PRIVATE_LATEST, PUBLISHED_VECTORS: False}
     topic = create_loaded_topic(session, tmp_path / "lake", "rev INT, note STRING, name STRING", first, settings)
     by_hand = tmp_path / "by_hand"
     writer = build_changes(session, 1, 1, first).write.format("delta")
