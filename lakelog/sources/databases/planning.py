@@ -180,7 +180,7 @@ class DatabasePlan:
                     " again.",
                 )
         sources = {name: self._reader.open_source(table, name) for table, name in self.topics.items()}
-        errors: dict[str, LakelogError | None] = {} if only is None else dict(self._unreadable)
+        errors: dict[str, LakelogError | None] = dict(self._unreadable)
         errors |= {name: self._find_key_change(table, name) for table, name in self.topics.items()}
         errors |= {name: self._check_dropped_table(name) for name in self._list_leftovers(only)}
         return sources | {name: FailedSource(error, self.database.name) for name, error in errors.items() if error}

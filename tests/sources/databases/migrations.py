@@ -207,7 +207,8 @@ def follow_migrations(server, mode, cli, *, seed, steps=3):
         if is_last:
             with Path("lakelog.toml").open("a") as file:
                 file.write(f"{mode.catch_up}\n")
-        summary = run_json(cli, "run --all")
+        summary = run_json(cli, "run --all", 2 if application.stale else 0)
+        assert {item["topic"] for item in summary["runs"] if item["exit_code"]} == application.stale
         try:
             assert_copied(application, summary, before)
             assert read_table_ids() == table_ids
