@@ -23,7 +23,6 @@ from tests.properties.incidents.model import find_last_values, find_winners
 from tests.properties.incidents.options import Layout
 from tests.properties.incidents.sources import DUMPS, ORDERED, UNORDERED
 from tests.quality import folders
-from tests.recovery.revert.lakes import revert_accepting
 from tests.sources.databases.replicas import LOGIN
 
 DELETES = "op = 'D'"
@@ -276,8 +275,6 @@ class Notebook:
         return self.topic.status().pause is not None
 
     def revert(self, name):
-        if options.INSERT_ONLY in self.options and self.topic.revert(name, dry_run=True).derived:
-            return revert_accepting(self.topic, name, publish=True).to_dict()
         return self.topic.revert(name, publish=True).to_dict()
 
     def restore(self, to, *, dry_run=False):
