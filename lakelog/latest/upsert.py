@@ -390,7 +390,8 @@ class Upsert:
         """Commit like `commit_by_offsets`, but find the replaced rows by joining the table with the changed keys.
 
         Delta does not promise to evaluate the new rows, and so their guard, inside its transaction. The condition
-        therefore checks the stored control rows again, in the scan that replaces them.
+        therefore checks the stored control rows again, in the scan that replaces them. From Spark 4.3 on, that
+        happens in the join, where each of them meets its successor.
         """
         LOGGER.debug("%s: committing by replacing the changed keys", self.log.name)
         log = self.log

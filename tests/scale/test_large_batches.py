@@ -11,6 +11,7 @@ from lakelog.model import limits
 from lakelog.model.config import ALL_VECTORS, PUBLISHED_VECTORS
 from lakelog.model.topic_defaults import PRIVATE_LATEST
 from lakelog.publishing import changes, writing
+from lakelog.storage.versions import parse_series
 from tests.scale.metrics import record_stages
 from tests.scale.sizes import lower_limits
 
@@ -20,6 +21,7 @@ ROWS = 20_000
 MAX_BROADCAST = 500
 SMALL_STRIDE = 100
 LARGE_STRIDE = 20
+GUARD_BYTES_PER_ROW = 6.5
 
 
 @contextlib.contextmanager
@@ -151,4 +153,6 @@ def test_a_large_batch_shuffles_little_more_than_a_merge_by_hand(session, tmp_pa
     print(f"Shuffled bytes: {shuffled}, and {peer} by hand")
 
     assert count_revisions(topic) == {1: ROWS - ROWS // LARGE_STRIDE, 2: ROWS // LARGE_STRIDE}
-    assert sum(shuffled.values()) <= 1.5 * peer, (shuffled, peer)
+    # Spark 4.3 does not push raise_error below a join, so the merge also shuffles the four columns of its guard.
+    guard_bytes = GUARD_BYTES_PER_ROW * ROWS if parse_series(session.version) >= (4, 3) else 0
+    assert sum(shuffled.values()) - guard_bytes <= 1.5 * peer, (shuffled, peer)
