@@ -24,6 +24,8 @@ from lakelog.metadata import skipped_input
 from lakelog.metadata.tail import LogEnd
 from lakelog.model.hints import name_option, spell_command, spell_option
 from lakelog.model.loads import SHORT_ID_LENGTH, Load
+from lakelog.model.results.backfills import Backfilled
+from lakelog.model.text import format_count
 from lakelog.model.topic_properties import TABLE_STARTS
 from lakelog.sources.files.remainder import list_missing, list_overwritten
 from lakelog.sources.protocol import normalize_location
@@ -241,6 +243,16 @@ class LostInput:
                 elif load.reverted:
                     names.append(load.id[:SHORT_ID_LENGTH])
         return names
+
+
+def describe_lost_input(result: Backfilled) -> Iterator[str]:
+    """Say which input a backfill could not load again, and what became of its records."""
+    if result.missing_files:
+        yield f"Loaded files that the sources no longer have: {format_names(result.missing_files)}."
+    if result.kept:
+        yield f"Kept {format_count(result.kept, 'record')} that no source can deliver again."
+    if result.dropped:
+        yield f"Left out {format_count(result.dropped, 'record')} that no source can deliver again."
 
 
 def format_names(names: Sequence[str]) -> str:

@@ -60,17 +60,13 @@ class BackfillReport:
 
 
 def _print_preview(result: Backfilled) -> None:
-    from lakelog.backfill.lost_input import format_names
+    from lakelog.backfill.lost_input import describe_lost_input
 
     if result.differences is not None:
         for line in _describe_differences(result.topic, result.differences):
             output.print_line(line)
-    if result.missing_files:
-        output.print_line(f"Loaded files that the sources no longer have: {format_names(result.missing_files)}.")
-    if result.kept:
-        output.print_line(f"Kept {format_count(result.kept, 'record')} that no source can deliver again.")
-    if result.dropped:
-        output.print_line(f"Left out {format_count(result.dropped, 'record')} that no source can deliver again.")
+    for line in describe_lost_input(result):
+        output.print_line(line)
 
 
 def _describe_differences(topic: str, differences: RowDifferences) -> list[str]:

@@ -10,6 +10,7 @@ from typing import TYPE_CHECKING, Any
 
 from lakelog.api.binding.lake_table import LakeTable
 from lakelog.api.operations.topics.declarations import apply_declarations
+from lakelog.backfill.lost_input import describe_lost_input
 from lakelog.errors import NOTHING_WRITTEN, InvalidRequest
 from lakelog.ingest.columns import fold_name
 from lakelog.ingest.inputs.tabular import flatten_type, flatten_types
@@ -111,6 +112,10 @@ def init_topic(
             dialog.inform("\n".join(preview.describe()))
         if not dry_run:
             apply_setup(plan)
+            if isinstance(course, Replacement) and course.result is not None:
+                # The call returns a configuration, and not this result.
+                for sentence in describe_lost_input(course.result):
+                    dialog.inform(sentence)
             section = _describe_topic(lake.open_registered(topic), section["sources"][0])
             section = add_after(section, plan.section.get(AFTER))
     return {"root": lake.root, "topics": {topic: section}}
