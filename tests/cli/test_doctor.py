@@ -14,6 +14,7 @@ import pytest
 
 from lakelog.cli import doctor
 from lakelog.project.settings import Settings
+from lakelog.storage.local_spark import prerequisites
 from tests.conftest import CliResult
 
 CORE_ONLY = """
@@ -204,3 +205,8 @@ def test_a_period_in_the_root_does_not_end_the_finding(tmp_path):
     root.touch()
     (check,) = doctor.check_lake(Settings(root=str(root)))
     assert (check.found, check.todo) == (f"{root} is a file", "The lake root must be a directory.")
+
+
+def test_a_spark_that_is_too_old_rules_out_no_java(monkeypatch):
+    monkeypatch.setattr(prerequisites.metadata, "version", lambda name: "3.5.6")
+    assert prerequisites.list_supported_javas() == [17, 21, 25]

@@ -91,12 +91,16 @@ def read_java_version(command: str) -> int | None:
 
 
 def list_supported_javas() -> list[int]:
-    """List the major versions of Java that the installed PySpark supports, or all of them if there is none."""
+    """List the major versions of Java that the installed PySpark supports.
+
+    If there is none, or it is too old for lakelog, list them all. Another check reports that.
+    """
     try:
         series = parse_series(metadata.version("pyspark"))
     except metadata.PackageNotFoundError:
         series = None
-    return [major for major, first in JAVA_SUPPORT.items() if series is None or series >= first]
+    supported = [major for major, first in JAVA_SUPPORT.items() if series is not None and series >= first]
+    return supported or list(JAVA_SUPPORT)
 
 
 def check_java(environment: Mapping[str, str] = os.environ) -> int:
