@@ -139,9 +139,9 @@ def lowest(session: nox.Session) -> None:
     session.run("python", "-m", "tests.compatibility.lowest_versions")
 
 
-@nox.session
+@nox.session(python="3.12")
 def dbt(session: nox.Session) -> None:
-    """Run the guide's incremental model through dbt-spark, with dbt's telemetry off."""
+    """Run the guide's incremental model through dbt-spark, with dbt's telemetry off. dbt 1.10 fails on Python 3.14."""
     session.install("--no-compile", "dbt-core~=1.10.0", "dbt-spark~=1.9.3", "-e", ".[local]")
     session.run("python", "-m", "tests.compatibility.dbt_model", env=ENVIRONMENT)
 
