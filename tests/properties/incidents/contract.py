@@ -111,8 +111,8 @@ class Contract:
         assert ("What you reverted cannot be kept out" in said) == may_return
         if self.source == KAFKA:
             assert "What you reverted stays out" in said
-        # The delete of key 3 must be kept too, because the source still has a late update of that key. A table
-        # of current rows has none, but no removed_rows says that it is such a table.
+        # The delete of key 3 must be kept too, because the source still has a late update of that key. Without
+        # removed_rows, a backfill also assumes that of a table of current rows.
         assert "that no source can deliver again" in said
         if not self.has_events:
             self.reverted.clear()
