@@ -33,10 +33,14 @@ def check_lake(archive, folder, statuses, history):
     run("--root", f"{folder}/lake", "status")
     run("--root", f"{folder}/lake", "status", "--json")
 
+
+def check_append(folder):
+    """Append to a lake of the current format. An earlier one is read-only, and its upgrade needs Spark."""
     from lakelog import Lake
 
     Lake(f"{folder}/lake").topic("orders").append([{"id": 99, "status": "last", "revision": 99}])
-    assert [row["status"] for row in read("get", "orders", "99", "--fresh")] == ["last"]
+    printed = run("--root", f"{folder}/lake", "get", "orders", "99", "--fresh", "--format", "json")
+    assert json.loads(printed)["status"] == "last"
 
 
 if __name__ == "__main__":
@@ -45,3 +49,6 @@ if __name__ == "__main__":
     with tempfile.TemporaryDirectory() as old, tempfile.TemporaryDirectory() as new:
         check_lake("format-2.tar.gz", old, {0: "new", 1: "shipped"}, ["shipped"])
         check_lake("release-8a4dbb1.tar.gz", new, {1: "paid", 20: "raw"}, ["new", "paid"])
+    with tempfile.TemporaryDirectory() as current:
+        check_lake("format-3.tar.gz", current, {0: "new", 1: "shipped"}, ["shipped"])
+        check_append(current)
