@@ -39,13 +39,14 @@ def use_older_java(session: nox.Session) -> None:
 def versions(session: nox.Session, spark: str, delta: str) -> None:
     """Install the cluster extras beside an existing Spark, and run the self-test. Arguments go to `lakelog doctor`.
 
-    A fallback to a plain plan fails the session. On the newest pair, also compare a large topic with DuckDB, and
-    lakelog's rows and history with those of AUTO CDC.
+    A fallback to a plain plan fails the session. The oldest pair runs without the `native` extra, as a cluster may. On
+    the newest pair, also compare a large topic with DuckDB, and lakelog's rows and history with those of AUTO CDC.
     """
     if parse_series(spark) < (4, 2):
         use_older_java(session)
     session.install("--no-compile", f"pyspark=={spark}", f"delta-spark=={delta}")
-    session.install("--no-compile", "-e", ".[cluster,native,avro,quality]")
+    native = "" if (spark, delta) == TESTED_VERSIONS[0] else ",native"
+    session.install("--no-compile", "-e", f".[cluster,avro,quality{native}]")
     session.run("python", "-c", f"import pyspark; assert pyspark.__version__ == {spark!r}, 'PySpark was replaced'")
     with tempfile.TemporaryDirectory() as root:
         command = ["lakelog", "doctor", "--self-test", "--debug", "--json", "--root", root, *session.posargs]

@@ -19,10 +19,10 @@ from lakelog.metadata.commit_effects import PHYSICAL_NAME
 from lakelog.metadata.commit_metadata import get_metadata
 from lakelog.model.log_state import ERASE
 from lakelog.model.names import TableRef
-from lakelog.storage import tables
+from lakelog.storage import commit_actions, tables
 from lakelog.storage.commit_names import LOG, name_commit
-from lakelog.storage.deltars.table import Table
 from lakelog.storage.filesystem import open_filesystem, resolve_client_location
+from lakelog.storage.local_tables import try_read
 
 if TYPE_CHECKING:
     import pyarrow
@@ -47,21 +47,24 @@ def strip_values(spark: SparkSession, table: TableRef, kept: Collection[str]) ->
 
     A table whose files this process cannot write stays as it is. The receipt lists its change files until they expire.
     """
+    from pyspark.errors import AnalysisException
+
     versions = [int(row["version"]) for row in tables.read_history(spark, table, RECENT_COMMITS) if is_erasure(row)]
     if not versions:
         return
     try:
-        location = resolve_client_location(spark, table.path or tables.read_detail(spark, table)["location"])
-        system, folder = open_filesystem(location)
+        location = table.path or tables.read_detail(spark, table)["location"]
+        system, folder = open_filesystem(resolve_client_location(spark, location))
         for version in versions:
             with system.open_input_stream(f"{folder}/{LOG}/{name_commit(version)}") as commit:
                 actions = [json.loads(line) for line in commit.read().splitlines() if line.strip()]
             paths = [f"{folder}/{unquote(action['cdc']['path'])}" for action in actions if "cdc" in action]
             if paths:
-                fields = json.loads(Table(TableRef(path=location), version).schema_json)["fields"]
+                schema = try_read(spark, TableRef(path=location), lambda opened: opened.schema_json, version)
+                fields = json.loads(schema or commit_actions.read_stored_schema(spark, location, version))["fields"]
                 for path in paths:
                     _strip_file(system, path, fields, kept)
-    except (LakelogError, OSError) as error:
+    except (LakelogError, OSError, AnalysisException) as error:
         logging.getLogger("lakelog").debug("%s: cannot rewrite its change files: %s", table, error)
 
 

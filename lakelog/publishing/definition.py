@@ -14,13 +14,11 @@ from functools import cached_property
 from typing import TYPE_CHECKING, NamedTuple
 
 from lakelog.checks.column_defaults import DEFAULT as DEFAULT
-from lakelog.ingest.files.tasks import escape_glob
 from lakelog.model.mapping import find_references
 from lakelog.model.names import TableRef
 from lakelog.model.sql_tokens import empty_strings, tokenize
-from lakelog.storage import frames, history, tables
-from lakelog.storage.file_reader import create_reader
-from lakelog.storage.statement import override_conf, small_statement, use_writer_conf
+from lakelog.storage import commit_actions, frames, history, tables
+from lakelog.storage.statement import override_conf, use_writer_conf
 
 if TYPE_CHECKING:
     from pyspark.sql import DataFrame, Row, SparkSession
@@ -182,20 +180,8 @@ def parse_create_statement(statement: str) -> dict[str, Computed]:
 
 
 def _read_computed_from_log(spark: SparkSession, location: str) -> dict[str, Computed]:
-    """Read the newest schema in the Delta log, because Delta removes the column metadata from the one it reports."""
-    commits, checkpoints = (
-        create_reader(spark)
-        .schema("metaData STRUCT<schemaString: STRING>")
-        .options(pathGlobFilter=f"*.{kind}", ignoreMissingFiles="true")
-        .load(f"{escape_glob(location)}/_delta_log", format=kind)
-        .selectExpr("metaData.schemaString AS schema", "_metadata.file_name AS file")
-        for kind in ("json", "parquet")
-    )
-    schemas = commits.unionAll(checkpoints).filter("schema IS NOT NULL")
-    with small_statement(spark):
-        newest = schemas.orderBy("file", ascending=False).limit(1).collect()[0]["schema"]
     computed = {}
-    for field in json.loads(newest)["fields"]:
+    for field in json.loads(commit_actions.read_stored_schema(spark, location))["fields"]:
         metadata = field["metadata"]
         if "delta.generationExpression" in metadata:
             computed[field["name"]] = Computed(metadata["delta.generationExpression"])

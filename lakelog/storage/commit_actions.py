@@ -1,6 +1,6 @@
 """Read the actions of a table's commits: in this process if it can reach the Delta log, and otherwise with Spark.
 
-A catalog may deny access to a table's directory, or keep its newest commits elsewhere. Both functions then raise the
+A catalog may deny access to a table's directory, or keep its newest commits elsewhere. These functions then raise the
 error of the file system or of Spark, and the caller chooses what to do without the actions.
 """
 
@@ -60,6 +60,26 @@ def get_changed_file(action: Action, kind: str) -> Action | None:
     """Return the file of an ``add`` or ``remove`` action, unless the commit has only rearranged its rows."""
     file = action.get(kind)
     return file if file and file.get("dataChange") is not False else None
+
+
+def read_stored_schema(spark: SparkSession, location: str, version: int | None = None) -> str:
+    """Read the schema of a version, by default the newest, with the column metadata that Delta hides from Spark.
+
+    Cost: one Spark job, which reads the whole Delta log.
+    """
+    commits, checkpoints = (
+        create_reader(spark)
+        .schema("metaData STRUCT<schemaString: STRING>")
+        .options(pathGlobFilter=f"*.{kind}", ignoreMissingFiles="true")
+        .load(f"{escape_glob(location)}/{LOG}", format=kind)
+        .selectExpr("metaData.schemaString AS schema", "_metadata.file_name AS file")
+        for kind in ("json", "parquet")
+    )
+    schemas = commits.unionAll(checkpoints).filter("schema IS NOT NULL")
+    if version is not None:
+        schemas = schemas.filter(f"file < '{version + 1:020}'")
+    with small_statement(spark):
+        return str(schemas.orderBy("file", ascending=False).limit(1).collect()[0]["schema"])
 
 
 def _read(

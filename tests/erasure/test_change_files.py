@@ -2,6 +2,7 @@
 
 import datetime
 import decimal
+import sys
 
 import pyarrow
 import pytest
@@ -9,9 +10,11 @@ from deltalake import DeltaTable
 from pyarrow import parquet
 
 from lakelog.api.binding.access import get_context
-from lakelog.erasure.change_files import strip_parquet
+from lakelog.erasure.change_files import ERASURE_TAG, strip_parquet, strip_values
+from lakelog.model.names import TableRef
 from lakelog.sources.append import append_from
 from lakelog.sources.configured import parse_source
+from lakelog.storage.statement import override_conf
 from tests.erasure.people import find_files_with
 from tests.publishing.tables import read_published
 
@@ -35,6 +38,25 @@ def test_a_stripped_file_keeps_its_size_and_fills_required_columns():
     rows = parquet.read_table(pyarrow.BufferReader(stripped)).to_pylist()
     assert rows == [{"id": 7, "at": noon, "name": "", "sum": 0, "tags": []}]
     assert strip_parquet(stripped, {"id", "at"}, {"name", "sum", "tags"}) == stripped
+
+
+@pytest.mark.long
+@pytest.mark.required
+def test_values_are_stripped_on_a_cluster_without_delta_rs(lake, monkeypatch):
+    table = f"{lake.root}/people"
+    lake.spark.sql(
+        f"CREATE TABLE delta.`{table}` USING delta"
+        " TBLPROPERTIES (delta.enableChangeDataFeed = true, delta.columnMapping.mode = 'name')"
+        " AS SELECT /*+ COALESCE(1) */ * FROM VALUES (1, 'one'), (2, 'secret') AS people(id, mail)"
+    )
+    with override_conf(lake.spark, {"spark.databricks.delta.commitInfo.userMetadata": ERASURE_TAG}):
+        lake.spark.sql(f"DELETE FROM delta.`{table}` WHERE id = 2")
+    monkeypatch.setitem(sys.modules, "deltalake", None)
+
+    strip_values(lake.spark, TableRef(path=table), ["id"])
+
+    feed = lake.spark.read.format("delta").options(readChangeFeed=True, startingVersion=1).load(table)
+    assert feed.select("id", "mail", "_change_type").collect() == [(2, None, "delete")]
 
 
 @pytest.mark.long
