@@ -188,15 +188,13 @@ def _stops(config: TopicConfig, hazard: Hazard) -> bool:
     return hazard.always_stops or config.text(HAZARD_POLICY) == "fail"
 
 
-def _needs_allow_hint(topic: Configured, hazard: Hazard) -> bool:
-    has_own_advice = hazard.always_stops and bool(hazard.fix)
-    return not has_own_advice and allow_hint(topic, hazard.kind) not in hazard.fix
-
-
 def _build_error(topic: Configured, hazards: Sequence[Hazard]) -> InvalidRequest:
     fixes = list(dict.fromkeys(hazard.fix or "Correct the input." for hazard in hazards))
-    if kinds := dict.fromkeys(hazard.kind for hazard in hazards if _needs_allow_hint(topic, hazard)):
-        fixes.append(f"To load all such input from now on, run {allow_hint(topic, *kinds)}.")
+    kinds = dict.fromkeys(hazard.kind for hazard in hazards if not (hazard.always_stops and hazard.fix))
+    # Each such command replaces the setting, so the last one must name every kind.
+    allow_all = allow_hint(topic, *kinds)
+    if kinds and not any(allow_all in fix for fix in fixes):
+        fixes.append(f"To load all such input from now on, run {allow_all}.")
     ids = list(dict.fromkeys(hazard.build_id() for hazard in hazards))
     fixes.append(f"To accept only this load as it is, run {accept_hint(topic.name, ids)} and load it again.")
     details: dict[str, Any] = {"hazards": list(map(str, hazards)), "accept": ids}

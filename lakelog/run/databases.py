@@ -56,7 +56,10 @@ def prepare_databases(
         prepared = plan.prepare(
             only, lambda table, topic: say(f"{topic}: created for {table}"), writes=writes, unfinished=unfinished
         )
-        sources |= {topic: (source,) for topic, source in prepared.items()}
+        for topic, source in prepared.items():
+            has_own_sources = topic in settings.topics and settings.sources.get(topic)
+            if not has_own_sources:
+                sources[topic] = (source,)
     return replace(settings, sources=sources), plans
 
 

@@ -18,7 +18,7 @@ from lakelog.model.acceptance import (
     parse_ids,
 )
 from lakelog.model.config import TopicConfig
-from lakelog.model.hazards import Hazard, apply_policy, locate_hazard
+from lakelog.model.hazards import Hazard, allow_hint, apply_policy, locate_hazard
 from lakelog.model.input_settings import ALLOWABLE_HAZARDS
 from lakelog.model.text import command_line_hints
 from tests.printed import find_commands, split_command
@@ -47,6 +47,15 @@ def test_advice_allows_only_that_hazard(kind):
 def test_advice_keeps_what_is_already_allowed():
     with pytest.raises(InvalidRequest, match="padded_key,only_keys,late_file"):
         report(["only_keys", "late_file"], **{"input.hazards.allowed": "padded_key"})
+
+
+def test_the_last_advice_to_allow_covers_every_hazard_of_a_stop():
+    topic = SimpleNamespace(name="t", config=TopicConfig({}), accepted=())
+    kinds = ["revived_key", "late_file"]
+    with command_line_hints(), pytest.raises(InvalidRequest) as stopped:
+        apply_policy(topic, {Hazard(kind, kind=kind, fix=f"Run {allow_hint(topic, kind)}."): 1 for kind in kinds})
+    *_, allow, _ = find_commands(str(stopped.value))
+    assert report(kinds, **dict([split_command(allow)[-1].split("=")])) == {}
 
 
 def test_a_hazard_needs_a_known_name_and_keeps_it():

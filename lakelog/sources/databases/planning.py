@@ -133,7 +133,7 @@ class DatabasePlan:
         self.declarations: dict[str, TopicDeclaration] = {}
         self._created: list[str] = []
         self._skipped: dict[str, str] = {}
-        self._unreadable: dict[str, LakelogError] = {}
+        self._stalled: dict[str, LakelogError] = {}
         self._unfinished: Mapping[str, LakelogError] = {}
         self.error: LakelogError | None = None
 
@@ -180,7 +180,7 @@ class DatabasePlan:
                     " again.",
                 )
         sources = {name: self._reader.open_source(table, name) for table, name in self.topics.items()}
-        errors: dict[str, LakelogError | None] = dict(self._unreadable)
+        errors: dict[str, LakelogError | None] = dict(self._stalled)
         errors |= {name: self._find_key_change(table, name) for table, name in self.topics.items()}
         errors |= {name: self._check_dropped_table(name) for name in self._list_leftovers(only)}
         return sources | {name: FailedSource(error, self.database.name) for name, error in errors.items() if error}
@@ -278,25 +278,21 @@ class DatabasePlan:
                 continue
             try:
                 self._require_free(table, name, [other for other in tables if other != table and names[other] == name])
-                self._require_access(table, name)
+                reader.require_access(table)
                 if name in self._owners:
                     self.declarations[name] = TopicDeclaration(settings=self._build_settings(table))
                 else:
                     self.declarations[name] = self._declare(table, name)
             except (Invalid, NotFound) as error:
-                self._skipped[str(table)] = join_sentences(error.problem, error.fix)
+                reason = join_sentences(error.problem, error.fix)
+                if self._owners.get(name) == database.label(table):
+                    reason += f" Until then, the topic {name} keeps its last rows."
+                    self._stalled[name] = InvalidRequest(reason)
+                self._skipped[str(table)] = reason
             else:
                 self._skipped.pop(str(table), None)
+                self._stalled.pop(name, None)
                 self.topics[table] = name
-
-    def _require_access(self, table: TableName, name: str) -> None:
-        try:
-            self._reader.require_access(table)
-        except InvalidRequest as error:
-            if name not in self._owners:
-                raise
-            self._unreadable[name] = InvalidRequest(f"{error} Until then, the topic {name} keeps its last rows.")
-            raise self._unreadable[name] from None
 
     def _require_free(self, table: TableName, name: str, rivals: list[TableName]) -> None:
         label = self.database.label(table)
@@ -306,6 +302,12 @@ class DatabasePlan:
             check_topic_name(name)
         except InvalidRequest:
             raise InvalidConfig("Its name gives no valid topic name.", fix=f"{remedy}.") from None
+        if name in self._declared and owner == label:
+            raise InvalidConfig(
+                f"lakelog.toml also declares [topics.{name}].",
+                fix=f"Remove that section, and put its settings under {self.database.format_section(table)}. If the"
+                f" topic is no longer a replica, run {configure_hint(name, REPLICA_OF, '')}.",
+            )
         if name in self._declared:
             raise InvalidConfig(
                 f"lakelog.toml also declares [topics.{name}].", fix=f"{remedy}, or remove that section."

@@ -48,6 +48,29 @@ def test_two_commands_keep_a_database_replicated(postgres, spark, cli, here):
 
 
 @pytest.mark.long
+def test_a_replica_that_would_stop_changing_fails_its_topic(postgres, cli, here):
+    postgres.execute("CREATE TABLE orders (id int PRIMARY KEY, total int); INSERT INTO orders VALUES (1, 1)")
+    postgres.execute("CREATE TABLE notes (id int PRIMARY KEY, total int)")
+    run(cli, f"replicate {postgres.url} {LOGIN}")
+    postgres.execute("UPDATE orders SET total = 2")
+    toml = here / "lakelog.toml"
+    settings = toml.read_text()
+
+    toml.write_text(settings + '[topics.orders]\nsettings = { "delete.retention.ms" = 0 }\n')
+    stopped = run(cli, "run --all", 2)
+    assert "also declares [topics.orders]" in stopped.err and "keeps its last rows" in stopped.err
+    assert "also declares [topics.orders]" in run(cli, "run orders", 2).err
+    toml.write_text(settings)
+    run(cli, "run --all")
+    assert read_rows("orders") == [(1, 2)]
+
+    postgres.execute("ALTER TABLE orders ENABLE ROW LEVEL SECURITY")
+    assert "keeps its last rows" in run(cli, "run --all", 2).err
+    toml.write_text(settings.replace("[databases.postgres]\n", '[databases.postgres]\nexclude = ["public.orders"]\n'))
+    assert [item["topic"] for item in run_json(cli, "run --all")["runs"]] == ["notes"]
+
+
+@pytest.mark.long
 def test_pgbench_under_its_own_workload(postgres, cli, here):
     pgbench = [postgres.programs / "pgbench", "-h127.0.0.1", f"-p{postgres.port}", "-Ucdc"]
     subprocess.run([*pgbench, "-iq", "-s2", "postgres"], check=True, capture_output=True)
