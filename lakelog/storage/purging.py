@@ -17,9 +17,13 @@ from lakelog.storage.tables import read, read_detail, read_history, translate_er
 if TYPE_CHECKING:
     from pyspark.sql import DataFrame, SparkSession
 
-# The tasks of Delta 4.4's REORG ask for the session, which only an executor inside the driver has.
-NO_SESSION_ON_EXECUTOR = "No active or default Spark session found"
-CANNOT_PURGE = "this version of Delta can purge its deleted rows only in a Spark session with a local master"
+REORG_DEFECTS = (
+    # The tasks of Delta 4.4 ask for the session, which only an executor inside the driver has.
+    "No active or default Spark session found",
+    # Delta 4.0.0 calls a constructor that Spark 4.0.2 lacks.
+    "ParquetToSparkSchemaConverter.<init>",
+)
+CANNOT_PURGE = "the REORG of this version of Delta fails on this Spark, so its deleted rows cannot be purged"
 CANNOT_PURGE_CLUSTERED = (
     "this version of Delta does not purge deleted rows from clustered files, and the table cannot be overwritten with"
     " its own rows"
@@ -42,7 +46,7 @@ def purge_files(spark: SparkSession, table: TableRef, *, is_clustered: bool) -> 
     """Rewrite the files that have deletion vectors, and return their numbers (removed, added).
 
     With liquid clustering, open-source Delta skips the files that it has clustered, so all files are copied if hidden
-    rows are left. For another table, return None if this Delta cannot purge on a cluster.
+    rows are left. For another table, return None if this Delta's REORG fails on this Spark.
 
     Raises:
         InvalidRequest: A clustered table cannot be copied (CATALOG_RESTRICTED).
@@ -91,7 +95,7 @@ def _reorganize(spark: SparkSession, table: TableRef) -> tuple[int, int] | None:
     try:
         return history.count_files(history.run_maintenance(spark, table, statement, None))
     except Exception as error:
-        if NO_SESSION_ON_EXECUTOR not in str(error):
+        if not any(defect in str(error) for defect in REORG_DEFECTS):
             raise
         return None
 

@@ -45,17 +45,17 @@ def test_a_stripped_file_keeps_its_size_and_fills_required_columns():
 def test_values_are_stripped_on_a_cluster_without_delta_rs(lake, monkeypatch):
     table = f"{lake.root}/people"
     lake.spark.sql(
-        f"CREATE TABLE delta.`{table}` USING delta"
+        f"CREATE TABLE delta.`{table}` (id INT, mail STRING) USING delta"
         " TBLPROPERTIES (delta.enableChangeDataFeed = true, delta.columnMapping.mode = 'name')"
-        " AS SELECT /*+ COALESCE(1) */ * FROM VALUES (1, 'one'), (2, 'secret') AS people(id, mail)"
     )
+    lake.spark.sql(f"INSERT INTO delta.`{table}` SELECT /*+ COALESCE(1) */ * FROM VALUES (1, 'one'), (2, 'secret')")
     with override_conf(lake.spark, {"spark.databricks.delta.commitInfo.userMetadata": ERASURE_TAG}):
         lake.spark.sql(f"DELETE FROM delta.`{table}` WHERE id = 2")
     monkeypatch.setitem(sys.modules, "deltalake", None)
 
     strip_values(lake.spark, TableRef(path=table), ["id"])
 
-    feed = lake.spark.read.format("delta").options(readChangeFeed=True, startingVersion=1).load(table)
+    feed = lake.spark.read.format("delta").options(readChangeFeed=True, startingVersion=2).load(table)
     assert feed.select("id", "mail", "_change_type").collect() == [(2, None, "delete")]
 
 

@@ -185,3 +185,17 @@ def test_sorted_files_survive_a_platform_that_optimizes_writes(lake, spark, tmp_
     with simulate_serverless(spark):
         tables.replace(spark.range(0, 90, 1, 3), table, "true", user_metadata=None, conf=layout.KEEP_ORDER_CONF)
     assert tables.read_detail(spark, table)["numFiles"] == 3
+
+
+def test_only_the_known_defects_of_reorg_are_worked_around(monkeypatch):
+    def purge(message):
+        def fail(*args):
+            raise RuntimeError(message)
+
+        monkeypatch.setattr(history, "run_maintenance", fail)
+        return purging.purge_files(None, TableRef(name=("t",)), is_clustered=False)
+
+    assert purge("IllegalStateException: No active or default Spark session found") is None
+    assert purge("NoSuchMethodError: 'void parquet.ParquetToSparkSchemaConverter.<init>(boolean, boolean)'") is None
+    with pytest.raises(RuntimeError):
+        purge("No space left on device")

@@ -56,7 +56,8 @@ def test_a_replica_that_would_stop_changing_fails_its_topic(postgres, cli, here)
     toml = here / "lakelog.toml"
     settings = toml.read_text()
 
-    toml.write_text(settings + '[topics.orders]\nsettings = { "delete.retention.ms" = 0 }\n')
+    toml.write_text(settings + '[topics.orders]\nsettings = { "delete.retention.ms" = 172800000 }\n')
+    run(cli, "apply")
     stopped = run(cli, "run --all", 2)
     assert "also declares [topics.orders]" in stopped.err and "keeps its last rows" in stopped.err
     assert "also declares [topics.orders]" in run(cli, "run orders", 2).err
