@@ -206,6 +206,10 @@ class Settings:
         stores.use_settings(settings, s3_writer=explain_foreign_commits(root, settings.get))
         return os.environ.get(stores.READER_VARIABLE) != "spark" and stores.connect(None, root) is not None
 
+    def has_own_sources(self, topic: str | None) -> bool:
+        """Return whether a topic's section lists sources, so that no database feeds it."""
+        return topic is not None and topic in self.topics and bool(self.sources.get(topic))
+
     def list_streams(self) -> list[Source]:
         """List the Kafka topics and directories of the databases."""
         return [database.stream for database in self.databases.values() if database.stream is not None]

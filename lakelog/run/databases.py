@@ -56,10 +56,7 @@ def prepare_databases(
         prepared = plan.prepare(
             only, lambda table, topic: say(f"{topic}: created for {table}"), writes=writes, unfinished=unfinished
         )
-        for topic, source in prepared.items():
-            has_own_sources = topic in settings.topics and settings.sources.get(topic)
-            if not has_own_sources:
-                sources[topic] = (source,)
+        sources |= {topic: (source,) for topic, source in prepared.items() if not settings.has_own_sources(topic)}
     return replace(settings, sources=sources), plans
 
 

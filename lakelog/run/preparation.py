@@ -128,7 +128,7 @@ def prepare_run(
     """Check the options, open the lake unless ``engines`` has it, and create the topics of new database tables."""
     sources, wait_ms = _validate(settings, options)
     caller.check(settings, [] if options.topic is None else [options.topic])
-    if options.directories or (options.topic and settings.sources.get(options.topic)):
+    if options.directories or settings.has_own_sources(options.topic):
         settings = replace(settings, databases={})
     if engines is None and lake is not None:
         engines = Engines.of(lake)
@@ -137,9 +137,9 @@ def prepare_run(
     LakeTable(engines.cheapest.session, engines.cheapest.root).require_writable()
     plans: list[DatabasePlan] = []
     if settings.databases:
-        configured = settings.sources
+        configured = set(filter(settings.has_own_sources, settings.topics))
         settings, plans = _prepare_databases(settings, engines, options.topic, caller, warn)
-        sources |= {name: listed for name, listed in settings.sources.items() if listed != configured.get(name)}
+        sources |= {name: listed for name, listed in settings.sources.items() if listed and name not in configured}
     if options.topic:
         for warning in settings.check_configured_topics(engines.cheapest):
             warn(warning)
