@@ -53,7 +53,7 @@ def test_self_test(spark, tmp_path):
     checks = {check["name"]: check for check in json.loads(result.stdout)["checks"]}
     assert f"databricks-connect {VERSION}" in checks["platform"]["found"]
     skipped = {name for name, check in checks.items() if check["state"] != "ok"}
-    assert skipped == {"csv", "json", "native", "quality"}
+    assert skipped == {"csv", "json", "decode", "native", "quality"}
 
 
 def test_doctor_does_not_advise_replacing_the_client(cli, monkeypatch):
