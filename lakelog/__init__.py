@@ -132,7 +132,7 @@ _HOMES = {
     "local_session": "storage.session",
     "types_like": "ingest.inputs.inference",
 }
-__version__ = "0.10.0"
+__version__ = "0.11.0"
 __all__ = [
     "Adopted",
     "Appended",

@@ -25,7 +25,7 @@ spec:
         fsGroup: 1000
       containers:
         - name: lakelog
-          image: registry.example.com/lakelog:0.10.0
+          image: registry.example.com/lakelog:0.11.0
           workingDir: /opt/lakelog
           command: [python, jobs/run.py]
           args: [--all, --every, 10 seconds, --report, /tmp/run.json]

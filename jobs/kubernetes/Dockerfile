@@ -1,5 +1,5 @@
 # Image for cronjobs.yaml, with Python, Java and the jars for Delta and S3. Build from the repository root:
-#   docker build -f jobs/kubernetes/Dockerfile -t registry.example.com/lakelog:0.10.0 .
+#   docker build -f jobs/kubernetes/Dockerfile -t registry.example.com/lakelog:0.11.0 .
 FROM python:3.14-slim-trixie
 RUN apt-get update \
     && apt-get install --yes --no-install-recommends openjdk-25-jre-headless \

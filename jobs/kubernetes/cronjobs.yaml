@@ -67,7 +67,7 @@ spec:
             fsGroup: 1000
           containers:
             - name: lakelog
-              image: registry.example.com/lakelog:0.10.0
+              image: registry.example.com/lakelog:0.11.0
               workingDir: /opt/lakelog
               command: [python, jobs/run.py]
               args: [--all]
@@ -127,7 +127,7 @@ spec:
             fsGroup: 1000
           containers:
             - name: lakelog
-              image: registry.example.com/lakelog:0.10.0
+              image: registry.example.com/lakelog:0.11.0
               workingDir: /opt/lakelog
               command: [python, jobs/maintain.py]
               args: [--all]

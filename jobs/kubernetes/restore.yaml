@@ -29,7 +29,7 @@ spec:
         fsGroup: 1000
       containers:
         - name: lakelog
-          image: registry.example.com/lakelog:0.10.0
+          image: registry.example.com/lakelog:0.11.0
           workingDir: /opt/lakelog
           command: [python, jobs/restore.py]
           args: [--topic, orders, --to, before-migration, --dry-run]

@@ -21,7 +21,7 @@ spec:
     pythonVersion: "3"
     mode: cluster
     sparkVersion: 4.3.0
-    image: registry.example.com/lakelog-spark:0.10.0
+    image: registry.example.com/lakelog-spark:0.11.0
     mainApplicationFile: local:///opt/lakelog/jobs/run.py
     arguments: [--config, /etc/lakelog/lakelog.toml, --all]
     restartPolicy:
@@ -69,7 +69,7 @@ spec:
     pythonVersion: "3"
     mode: cluster
     sparkVersion: 4.3.0
-    image: registry.example.com/lakelog-spark:0.10.0
+    image: registry.example.com/lakelog-spark:0.11.0
     mainApplicationFile: local:///opt/lakelog/jobs/maintain.py
     arguments: [--config, /etc/lakelog/lakelog.toml, --all]
     restartPolicy:
