@@ -3,7 +3,7 @@
 | Benchmark | Target for CPU time |
 |---|---|
 | ``backlog`` | At most 4 times the script for 200 files, and 5 times for 2,000 |
-| ``autocdc --large`` | At most 1.5 times AUTO CDC, with and without ``--deletion-vectors`` |
+| ``autocdc --large`` | At most 1.5 times AUTO CDC, also with ``--no-deletion-vectors`` |
 | The same, for a topic without a published table | Less than AUTO CDC |
 | ``scheduled`` | For a first load, at most 2.5 times the tuned script |
 | ``history`` | Less than AUTO CDC's type 2, for a run that publishes only the history |

@@ -92,7 +92,7 @@ def main() -> None:
     peer = parser.add_argument_group("autocdc (not part of all; needs Spark 4.3; also takes --rows)")
     peer.add_argument("--changes", type=int, default=10_000, help="changes in each file (default 10000)")
     peer.add_argument("--large", action="store_true", help="500,000 changes into 10 million keys, with an 8 GB heap")
-    peer.add_argument("--deletion-vectors", action="store_true", help="in the table that readers query, on every side")
+    peer.add_argument("--no-deletion-vectors", action="store_true", help="in the table that readers query, on any side")
     peer.add_argument("--sides", help=f"of {', '.join(autocdc.SIDES)} (default: all)")
     peer.add_argument(
         "--cached-classes",
@@ -101,7 +101,7 @@ def main() -> None:
         help="generated classes that Spark keeps (default %(default)s; Spark's own is 100)",
     )
     life = parser.add_argument_group(
-        "weeks (not part of all; needs Spark 4.3; also takes --sides, and --days, by default 14)",
+        "weeks (not part of all; needs Spark 4.3; also takes --sides, --no-deletion-vectors and --days, by default 14)",
         f"Its sides are {', '.join(weeks.SIDES)}. 60 days pass the compaction lag.",
     )
     life.add_argument("--table-keys", type=int, default=weeks.Workload().keys, help="default %(default)s")
@@ -109,11 +109,10 @@ def main() -> None:
     life.add_argument("--runs-a-day", type=int, default=1, help="default %(default)s")
     life.add_argument("--scattered", type=float, default=0, help="the share of the updates that go to any key")
     life.add_argument("--uuid-keys", action="store_true", help="random texts in place of rising integers")
-    life.add_argument("--no-deletion-vectors", action="store_true", help="in the table that readers query")
     life.add_argument("--defaults", action="store_true", help="each side's own: deletion vectors only for lakelog")
     life.add_argument("--each-run", action="store_true", help="also print the costs of each run")
     periods = parser.add_argument_group(
-        "history (not part of all; needs Spark 4.3; also takes --rows, --changes, --deletion-vectors and --sides)",
+        "history (not part of all; needs Spark 4.3; also takes --rows, --changes, --no-deletion-vectors and --sides)",
         f"Its sides are {', '.join(autocdc_history.SIDES)}.",
     )
     periods.add_argument("--loads", type=int, default=0, help="measure again after this many more loads (default 0)")
@@ -142,6 +141,7 @@ def main() -> None:
     if not set(options.places.split(",")) <= set(many_tables.PLACES):
         parser.error(f"--places {options.places}: choose from {', '.join(many_tables.PLACES)}")
     contenders = (options.contenders or "").replace(",", " ").split()
+    has_vectors = not options.no_deletion_vectors
     print_heading()
     if options.what in ("scheduled", "all"):
         chosen = contenders or list(scheduled.CONTENDERS)
@@ -182,7 +182,7 @@ def main() -> None:
         case = case._replace(settings={**case.settings, autocdc_sides.CLASS_CACHE: str(options.cached_classes)})
         with ProcessPoolExecutor(1, multiprocessing.get_context("spawn")) as pool:
             sides = options.sides.split(",") if options.sides else list(autocdc.SIDES)
-            pool.submit(autocdc.main, case, sides, options.repeats or 5, has_vectors=options.deletion_vectors).result()
+            pool.submit(autocdc.main, case, sides, options.repeats or 5, has_vectors=has_vectors).result()
     if options.what == "weeks":
         workload = weeks.Workload(
             keys=options.table_keys,
@@ -193,10 +193,14 @@ def main() -> None:
             has_uuid_keys=options.uuid_keys,
         )
         sides = options.sides.split(",") if options.sides else weeks.USUAL_SIDES
-        has_vectors = None if options.defaults else not options.no_deletion_vectors
         with ProcessPoolExecutor(1, multiprocessing.get_context("spawn")) as pool:
             pool.submit(
-                weeks.main, workload, sides, options.repeats or 3, has_vectors=has_vectors, is_verbose=options.each_run
+                weeks.main,
+                workload,
+                sides,
+                options.repeats or 3,
+                has_vectors=None if options.defaults else has_vectors,
+                is_verbose=options.each_run,
             ).result()
     if options.what == "history":
         plan = autocdc_history.Plan(
@@ -205,7 +209,7 @@ def main() -> None:
             sides=options.sides.split(",") if options.sides else list(autocdc_history.SIDES),
             repeats=options.repeats or 3,
             loads=options.loads,
-            has_vectors=options.deletion_vectors,
+            has_vectors=has_vectors,
         )
         with ProcessPoolExecutor(1, multiprocessing.get_context("spawn")) as pool:
             pool.submit(autocdc_history.main, plan).result()

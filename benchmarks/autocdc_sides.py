@@ -202,7 +202,6 @@ class Lakelog(Side):
                 key_columns="id",
                 order_by="version",
                 delete_when=IS_DELETE,
-                deletion_vectors=bool(self.has_vectors),
                 **self._options,
             )
         (self.last_run,) = lake.run(self._config)
