@@ -223,6 +223,14 @@ def no_backoff() -> Iterator[None]:
         yield
 
 
+@pytest.fixture(scope="session", autouse=True)
+def no_progress_lines() -> Iterator[None]:
+    """Keep a command's output in this process independent of the machine's speed."""
+    with pytest.MonkeyPatch.context() as patch:
+        patch.setattr("lakelog.storage.activity.LINE_SECONDS", 86_400.0)
+        yield
+
+
 @pytest.fixture
 def unmeasured_subprocesses(monkeypatch: pytest.MonkeyPatch) -> None:
     """Turn off coverage in subprocesses. One that becomes another user could not save its results."""
