@@ -92,7 +92,7 @@ def main() -> None:
     peer = parser.add_argument_group("autocdc (not part of all; needs Spark 4.3; also takes --rows)")
     peer.add_argument("--changes", type=int, default=10_000, help="changes in each file (default 10000)")
     peer.add_argument("--large", action="store_true", help="500,000 changes into 10 million keys, with an 8 GB heap")
-    peer.add_argument("--no-deletion-vectors", action="store_true", help="in the table that readers query, on any side")
+    peer.add_argument("--no-deletion-vectors", action="store_true", help="in every side's table for readers")
     peer.add_argument("--sides", help=f"of {', '.join(autocdc.SIDES)} (default: all)")
     peer.add_argument(
         "--cached-classes",
