@@ -200,6 +200,8 @@ REMOVED_ROWS = _declare("removed.rows.", _parse_words, replace=KEEP, copy=KEEP, 
 GUESSED_KEY_COLUMNS = _declare(
     "guessed.key", _parse_columns, replace=KEEP, copy=KEEP, export=KEEP, rebuild=KEEP, repair=KEEP
 )
+#: Set by the upgrade if ``init`` may have given a source ``file_order = "arrival"`` without the user choosing it.
+GUESSED_ARRIVAL = _declare("guessed.arrival", bool, replace=KEEP, copy=KEEP, export=KEEP, rebuild=KEEP, repair=KEEP)
 
 # How the sources were read.
 

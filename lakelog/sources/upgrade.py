@@ -12,9 +12,11 @@ from collections.abc import Callable, Iterable, Iterator, Sequence
 from lakelog.api.binding.context import TopicContext
 from lakelog.ingest.messages.decoding import Decoding, normalize_decode
 from lakelog.ingest.messages.options import READ_LOGICAL_TYPES
+from lakelog.maintenance.upgrade.rules import may_have_guessed_arrival
 from lakelog.model.changes import POSITION_HEADER
+from lakelog.model.input_settings import ALLOWED_HAZARDS, LATE_FILE
 from lakelog.sources.configured import Source
-from lakelog.sources.files.name_order import ARRIVAL
+from lakelog.sources.files.name_order import ARRIVAL, NAME
 from lakelog.sources.files.settings import DirectorySettings
 from lakelog.sources.kafka.settings import KafkaSettings
 from lakelog.sources.table import guesses
@@ -30,6 +32,17 @@ def order_files_by_date(context: TopicContext, source: Source) -> Iterator[str]:
         yield f"file_order of {source}: of two rows with the same version, that of the later file now wins. {keep}"
     elif source.file_order is None:
         yield f"file_order of {source}: arrival -> auto. A late file takes its place by the date in its name. {keep}"
+
+
+def question_arrival(context: TopicContext, source: Source) -> Iterator[str]:
+    """Describe the stop of a late file under an order that the user may not have chosen."""
+    if not isinstance(source, DirectorySettings) or source.sync or source.is_change_stream:
+        return
+    if source.stated_order == ARRIVAL and not context.rule.versioned and may_have_guessed_arrival(context.properties):
+        yield (
+            f"file_order of {source}: init may have written {ARRIVAL} without asking. A late file that would replace"
+            f' newer rows now stops, until you set file_order = "{NAME}", or add {LATE_FILE} to {ALLOWED_HAZARDS}.'
+        )
 
 
 def wait_for_marker(_: TopicContext, source: Source) -> Iterator[str]:
@@ -91,6 +104,7 @@ def reject_file_name(_: TopicContext, source: Source) -> Iterator[str]:
 
 RULES: Sequence[Callable[[TopicContext, Source], Iterable[str]]] = (
     order_files_by_date,
+    question_arrival,
     wait_for_marker,
     forget_guess,
     decode_logical_types,

@@ -184,6 +184,37 @@ def test_a_flagged_row_stops_until_its_rule_is_chosen(lake, folder):
 
 
 @pytest.mark.long
+def test_a_late_file_stops_under_the_order_of_arrival_that_init_wrote(lake, folder):
+    def follow_advice(pattern):
+        with pytest.raises(InvalidRequest, match=r"arrived after members_2023-11-04.*id=1") as stopped:
+            lake.run(topic="members")
+        assert read_members() == rows
+        return re.search(pattern, str(stopped.value))[1]
+
+    # As `init --order-by none` left a topic.
+    config = folder / "lakelog.toml"
+    by_arrival = config.read_text().replace('name = "members",', 'name = "members", file_order = "arrival",')
+    config.write_text(by_arrival)
+    table_properties.change(lake.spark, lake.topic("members").bronze, {"lakelog.input.hazards": "fail"})
+    assert "init may have written arrival" in lake.upgrade().rules["members"][-1]
+    lake.run(topic="members")
+    rows = [*MEMBERS, (4, "basic", False)]
+
+    write_members(folder, 2, "1,late,false", "5,late,false")
+    order = follow_advice(r"keep the later changes, set (file_order = \S+)")
+    config.write_text(by_arrival.replace('file_order = "arrival"', order))
+    lake.run(topic="members")
+    rows.append((5, "late", False))
+    assert read_members() == rows
+
+    config.write_text(by_arrival)
+    (folder / "members" / "members_2023-10-31.csv").write_text("id,plan,gone\n1,last,false\n")
+    eval(follow_advice(r"from now on, run (.*?\}\))"), {"lake": lake})
+    lake.run(topic="members")
+    assert read_members() == [(1, "last", False), *rows[1:]]
+
+
+@pytest.mark.long
 def test_a_backup_a_repair_and_an_import_are_upgraded(lake, folder, caplog):
     def read_rule(name):
         topic = lake.topic(name)

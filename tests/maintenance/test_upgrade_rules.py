@@ -69,6 +69,7 @@ def test_whatever_starts_to_delete_data_is_marked(stored, lake, rules):
     [
         ({"soft.delete.column": "gone"}, "soft.delete.values", "fail"),
         ({"topic.ancestors": "a"}, "topic.ancestors.erasures", "1"),
+        ({"input.hazards": "fail"}, "topic.guessed.arrival", "true"),
         (
             {"topic.published": "id", "publish.time.column": "at"},
             "topic.publisher",
@@ -83,13 +84,15 @@ def test_a_conversion_is_made_once_and_stays_listed(stored, name, text):
     assert (combine_properties(second), list_texts(second)) == ({}, list_texts(first))
 
 
-def describe(settings, tmp_path, *, strategy="offset", origin=None):
+def describe(settings, tmp_path, *, strategy="offset", origin=None, stored=()):
     source = parse_source(settings, "source", tmp_path)
-    properties = guesses.record_origin(source, origin) if origin else {}
+    properties = guesses.record_origin(source, origin) if origin else dict(stored)
     rule = OrderingRule.from_config(TopicConfig({"compaction.strategy": strategy}))
     return name_rules(describe_changes(SimpleNamespace(rule=rule, properties=properties), [source]))
 
 
+ARRIVAL = {"directory": "./in", "file_order": "arrival"}
+FROM_INIT = {"lakelog.input.hazards": "fail"}
 KAFKA = {"kafka": "t", "bootstrap_servers": "127.0.0.1:9092"}
 AVRO = {"value": "avro", "schema.registry.url": "http://127.0.0.1:8081"}
 
@@ -100,7 +103,10 @@ AVRO = {"value": "avro", "schema.registry.url": "http://127.0.0.1:8081"}
         ({"directory": "./in"}, {}, ["file_order"]),
         ({"directory": "./in"}, {"strategy": "timestamp"}, ["file_order"]),
         ({"directory": "./in", "file_order": "auto"}, {}, []),
-        ({"directory": "./in", "file_order": "arrival"}, {"strategy": "timestamp"}, []),
+        (ARRIVAL, {}, []),
+        (ARRIVAL, {"stored": FROM_INIT}, ["file_order"]),
+        (ARRIVAL, {"stored": FROM_INIT, "strategy": "timestamp"}, []),
+        (ARRIVAL, {"stored": {**FROM_INIT, "lakelog.topic.adopted.table": "orders"}}, []),
         ({"directory": "./in", "sync": True}, {}, ["done_file"]),
         ({"directory": "./in", "sync": True, "done_file": ""}, {}, []),
         ({"table": "./raw"}, {}, ["removed_rows"]),

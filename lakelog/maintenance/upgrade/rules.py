@@ -16,8 +16,10 @@ from lakelog.model.config import LONG_MAX, MAINTENANCE_INTERVAL, MAX_LAG, QUARAN
 from lakelog.model.hints import name_option
 from lakelog.model.input_settings import HAZARD_POLICY
 from lakelog.model.topic_properties import (
+    ADOPTED_TABLE,
     ANCESTORS,
     COPIED,
+    GUESSED_ARRIVAL,
     IDENTITY,
     IGNORED_COLUMNS,
     INHERITED_ERASURES,
@@ -102,6 +104,20 @@ def hold_flagged_rows(topic: OldTopic) -> Iterator[Change]:
         yield Change(text)
 
 
+def may_have_guessed_arrival(properties: Mapping[str, str]) -> bool:
+    """Return whether ``init`` may have set the topic up, which took ``--order-by none`` for the order of arrival.
+
+    It stored a hazard policy, unlike the other ways to create a topic. An adoption needs the old job's order.
+    """
+    return PREFIX + HAZARD_POLICY in properties and ADOPTED_TABLE not in properties
+
+
+def mark_guessed_arrival(topic: OldTopic) -> Iterator[Change]:
+    """Make a late file stop although its source has ``arrival``. `sources.upgrade` describes that for each source."""
+    if may_have_guessed_arrival(topic.properties) and GUESSED_ARRIVAL not in topic.properties:
+        yield Change(properties={GUESSED_ARRIVAL: "true"})
+
+
 def mask_quarantined_input(topic: OldTopic) -> Iterator[Change]:
     """List that the quarantine no longer keeps what a mapping hides."""
     if not _has_value(topic, QUARANTINE_RAW):
@@ -174,6 +190,7 @@ def _has_value(topic: OldTopic, setting: str) -> bool:
 RULES: Sequence[Callable[[OldTopic], Iterable[Change]]] = (
     change_hazard_policy,
     hold_flagged_rows,
+    mark_guessed_arrival,
     mask_quarantined_input,
     limit_compaction_lag,
     start_maintenance,

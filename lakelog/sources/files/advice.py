@@ -166,6 +166,16 @@ def describe_overtaken(name: str, newer: str) -> str:
     )
 
 
+def describe_guessed_arrival(name: str, newer: str) -> Hazard:
+    """Describe the hazard of a late file or a copy, under an order of arrival that the user may not have chosen."""
+    return Hazard(
+        f"{name} arrived after {newer}, and replaces later changes of its keys. The source has"
+        f" {_spell_order(ARRIVAL)}, which an earlier release of init wrote without asking.",
+        kind=LATE_FILE,
+        fix=f"To keep the later changes, set {_locate_order(NAME)}.",
+    )
+
+
 def describe_edit(name: str, newer: str) -> str:
     """Warn of an old file whose new content loads as the newest, because its source orders files by arrival."""
     return (

@@ -23,10 +23,11 @@ from lakelog.log.loads import Appends
 from lakelog.metadata.tail import read_log_end
 from lakelog.model.derived import records_times
 from lakelog.model.hazards import Hazard, apply_policy, is_accepted, is_reported, locate_hazard
-from lakelog.model.input_settings import ALLOWED_HAZARDS, CUT_FILE, HAZARD_POLICY, UNREAD_FOLDER
+from lakelog.model.input_settings import ALLOWED_HAZARDS, CUT_FILE, HAZARD_POLICY, LATE_FILE, UNREAD_FOLDER
 from lakelog.model.mapping import DMS, RowMapping
 from lakelog.model.results import Appended, Taken, TakenBatch
 from lakelog.model.text import format_count
+from lakelog.model.topic_properties import GUESSED_ARRIVAL
 from lakelog.model.warning import log_warning, warn
 from lakelog.recovery.revert.places import LoadOrder
 from lakelog.sources.append import try_append, try_record
@@ -105,6 +106,7 @@ def find_new_files(
     files = source.list_files() if files is None else files
     read_withdrawn = functools.cache(lambda: _read_withdrawn(topic, source) if end.epoch else {})
     has_set_aside = any(entry.settings for entry in entries.values())
+    is_arrival_guessed = GUESSED_ARRIVAL.read(topic.properties) and not topic.rule.versioned
     try:
         plan = plan_loads(
             source,
@@ -112,6 +114,7 @@ def find_new_files(
             entries,
             contents,
             has_versions=topic.rule.versioned,
+            doubts_arrival=is_arrival_guessed and is_reported(topic.config, LATE_FILE),
             settings=bad_files.hash_settings(topic, source) if has_set_aside else "",
             find_copies=find_copies,
             read_withdrawn=read_withdrawn,

@@ -65,9 +65,10 @@ class Folder(Contents):
 class PlannedTopic:
     """A table of quantities by id, with ``input.hazards=fail``. ``settings`` are those of its source."""
 
-    def __init__(self, folder, *, has_quarantine=False, **settings):
+    def __init__(self, folder, *, has_quarantine=False, doubts_arrival=False, **settings):
         self.folder = folder
         self.has_quarantine = has_quarantine
+        self.doubts_arrival = doubts_arrival
         self.settings = {"directory": "/in", "recursive": True, "file_order": "auto", **settings}
         self.rows = {}
         self.ledger = []
@@ -84,6 +85,7 @@ class PlannedTopic:
             self.folder.list_files(),
             index_entries(self.ledger),
             self.folder,
+            doubts_arrival=self.doubts_arrival,
             settings="s",
             read_withdrawn=self.withdrawn.copy,
             now_ns=self.folder.now * 10**9,

@@ -1,4 +1,4 @@
-"""Under ``file_order = "arrival"``, an older file still wins, but with a warning."""
+"""Under ``file_order = "arrival"``, an older file wins with a warning, or stops if that order was guessed."""
 
 import re
 from dataclasses import replace
@@ -61,6 +61,26 @@ def test_a_file_that_cannot_replace_newer_rows_gets_no_warning():
     topic.withdrawn = {}
     topic.ledger[0] = replace(topic.ledger[0], reverted=True)
     assert topic.plan().warnings == {}
+
+
+@pytest.mark.parametrize("names", [DATED, ("day9.csv", "day10.csv")])
+def test_under_a_guessed_order_a_late_file_stops_until_the_names_decide(names):
+    topic = load_newer_first(*names, doubts_arrival=True)
+    assert ("{} arrived after {}".format(*names) in topic.run(), topic.rows) == (True, {1: 3})
+    topic.settings["file_order"] = "name"
+    assert (topic.run(), topic.rows) == (None, {1: 3})
+
+
+def test_under_a_guessed_order_only_old_rows_that_return_stop():
+    topic = PlannedTopic(Folder(), file_order="arrival", doubts_arrival=True)
+    files = {"north.csv": b"1,1\n", DATED[1]: b"1,3\n", DATED[0]: b"2,2\n"}
+    for name, rows in files.items():
+        topic.folder.write(name, HEADER + rows)
+        assert topic.run() is None
+    topic.folder.write("north (1).csv", HEADER + files["north.csv"])
+    assert ("north (1).csv arrived after" in topic.run(), topic.rows) == (True, {1: 3, 2: 2})
+    topic.settings["file_order"] = "name"
+    assert (topic.run(), topic.rows) == (None, {1: 3, 2: 2})
 
 
 @pytest.mark.long

@@ -36,6 +36,7 @@ def plan_loads(
     contents: Contents,
     *,
     has_versions: bool = False,
+    doubts_arrival: bool = False,
     settings: str = "",
     find_copies: bool = True,
     read_withdrawn: Callable[[], Mapping[str, int]] = dict,
@@ -45,6 +46,7 @@ def plan_loads(
 
     Args:
         has_versions: The topic's rows say which change is the newest, so the order of files only breaks ties.
+        doubts_arrival: The user may not have chosen an order of arrival, so it must not let old rows return.
         settings: A digest of how files are read. A file that was set aside under another one is tried again.
         find_copies: Read new files to recognize their content. Otherwise a copy counts as a load.
         read_withdrawn: Returns when each file that a restore removed was first loaded. Called only for a late file.
@@ -102,6 +104,8 @@ def plan_loads(
             now_ns=now_ns,
         )
         planner.add_loads(inventory, find_copies=find_copies and not source.is_change_stream, reverted=reverted)
+        if source.stated_order == ARRIVAL and doubts_arrival and not (source.sync or source.is_change_stream):
+            planner.question_overtaken_files()
         # Record versions protect newer rows from a late file of changes, but not from a dump, which deletes by absence.
         if source.stated_order == ARRIVAL and (source.sync or not has_versions):
             planner.warn_of_overtaken_files()

@@ -62,6 +62,8 @@ class Planner(ABC):
         self.in_force = [entry for entry in self.history if not entry.skipped and not entry.reverted]
         self.is_before_any = self.order.compare_with([entry.delivery for entry in self.in_force])
         self.matches: dict[str, copies.Match] = {}
+        # The originals of the files that were sent again, and that load because the last file to arrive wins.
+        self.resent: dict[str, LedgerEntry] = {}
         # The other place that a delivery may have, by its name.
         self.doubts: dict[str, Placement] = {}
         # Why loading a delivery is probably wrong in any place, by its name.
@@ -95,6 +97,20 @@ class Planner(ABC):
             load = self._place(delivery)
             hazard = self.hazards.get(delivery.name, load.hazard)
             self.plan.loads.append(replace(load, hazard=hazard, day=self.order.get_day(delivery.name)))
+
+    def question_overtaken_files(self) -> None:
+        """Make each late file, and each copy of an old one, stop if it overwrites a key of a later file."""
+        for index, load in enumerate(self.plan.loads):
+            if load.placement or load.is_correction:
+                continue
+            name = load.delivery.name
+            later = self._list_newer(name)
+            if not later and name in self.resent and self.resent[name].taken_ms:
+                later = self._list_loaded_after(self.resent[name])
+            if later:
+                hazard = advice.describe_guessed_arrival(name, later[-1].delivery)
+                placement = Placement(tuple(entry.key for entry in later), hazard, is_certain=False)
+                self.plan.loads[index] = replace(load, placement=placement)
 
     def warn_of_overtaken_files(self) -> None:
         """Warn of each planned load that goes at the end, although a file with a newer name has been loaded."""
@@ -171,6 +187,9 @@ class Planner(ABC):
                 continue
             if not self.source.stated_order:
                 self.matches |= {file.name: match for file, match in matches.items() if match.verdict == copies.UNCLEAR}
+            self.resent |= {
+                file.name: match.original for file, match in matches.items() if match.verdict == copies.RESENT
+            }
             originals.add(delivery)
             kept.append(delivery)
         return kept
