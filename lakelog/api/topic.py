@@ -1552,8 +1552,9 @@ class Topic:
             key: The key as it appears in a record. For a STRUCT key with several fields, a dict of all of them.
             keys: Up to 100,000 keys instead: a list, a DataFrame with the key columns, or the path of a file. The file
                 is CSV or Parquet with the key columns, or text with one key on each line.
-            where: An SQL condition on the topic's columns instead, which also finds deleted keys. A live key that
-                matches only in another row than its current row is left alone, and listed in ``spared``.
+            where: An SQL condition on the topic's columns instead, which also finds deleted keys and keys that wait
+                in a source. A live key that matches only in another row than its current row is left alone, and
+                listed in ``spared``.
             dry_run: Only report what would happen.
 
         Returns:

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import contextlib
+from collections.abc import Sequence
 from typing import TYPE_CHECKING, Any, NamedTuple
 
 from lakelog.erasure.occurrences import list_lasting_snapshots
@@ -39,8 +40,8 @@ class Matches(NamedTuple):
     spared: list[Any]
 
 
-def find_matches(log: TopicLog, where: str) -> Matches:
-    """Search the current rows, the log, the quarantine and the lasting snapshots.
+def find_matches(log: TopicLog, where: str, *, waiting: Sequence[DataFrame] = ()) -> Matches:
+    """Search the current rows, the log, the quarantine, the lasting snapshots and the ``waiting`` records of sources.
 
     A live key matches only by its current row, because the key may have passed to someone else. Any row counts for a
     key that is not live.
@@ -53,7 +54,7 @@ def find_matches(log: TopicLog, where: str) -> Matches:
     state = fresh.read_topic_state(log)
     current = fresh.read_fresh_rows(log, state)
     others = [fresh.plan_pinned_query(log, fresh.build_records_sql(log, state.end.version)), *_read_other_rows(log)]
-    parts = [_flatten(log, current, "NOT tombstone"), *(_flatten(log, rows, "false") for rows in others)]
+    parts = [_flatten(log, current, "NOT tombstone"), *(_flatten(log, rows, "false") for rows in (*others, *waiting))]
     rows = frames.union_all(parts)
     try:
         matching = rows.filter(escape_variables(where)).groupBy(KEY).agg(F.max(IS_LIVE).alias("matches_now"))

@@ -23,7 +23,7 @@ from lakelog.model.transform import TRANSFORM, Deliveries, Delivery, Describe, T
 from lakelog.sources.remainder import Remainder
 
 if TYPE_CHECKING:
-    from pyspark.sql import SparkSession
+    from pyspark.sql import DataFrame, SparkSession
 
     from lakelog.api.binding.context import TopicContext
     from lakelog.comparison.differences import Differences
@@ -194,7 +194,7 @@ class Source(ABC):
         return []
 
     def open_replay(self, topic: TopicContext) -> Replay | None:
-        """Return the source's past events for an adopted topic, or None if the source has only current rows."""
+        """Return the source's events without loading them, or None if the source has only current rows."""
         return None
 
     @abstractmethod
@@ -250,6 +250,19 @@ class Source(ABC):
         The default fits a source of current rows, in which nothing waits.
         """
         return {}
+
+    def read_waiting(self, topic: TopicContext) -> DataFrame | None:
+        """Return the ``key`` and ``value`` of the records that wait, or None if none do. Loaded ones may be among them.
+
+        Cost: reads and transforms the new files or messages, or all rows of a Delta table that has a new version.
+        """
+        from lakelog.sources.replayed_records import read_records
+
+        backlog = self.find_backlog(topic)
+        if backlog is not None and not backlog.items:
+            return None
+        replay = self.open_replay(topic)
+        return None if replay is None else read_records(topic, replay, self.mapping)
 
     def read_digest(self, spark: SparkSession | None) -> str | None:
         """Return text that changes whenever the source does, without reading the lake. None if that takes Spark.

@@ -14,7 +14,6 @@ from dataclasses import replace
 from typing import TYPE_CHECKING
 
 from lakelog.api.operations.appending.append import open_source
-from lakelog.api.operations.appending.parsing import parse_input
 from lakelog.checks.column_defaults import read_defaults
 from lakelog.comparison.scope import Scope
 from lakelog.ingest.columns import list_names
@@ -29,6 +28,7 @@ from lakelog.model.spark_functions import F
 from lakelog.model.transform import Deliveries
 from lakelog.sources.protocol import Source
 from lakelog.sources.replay import Replay
+from lakelog.sources.replayed_records import parse_parts
 from lakelog.sources.sampled_input import open_sample, skip_unreadable
 from lakelog.storage import frames
 
@@ -145,18 +145,14 @@ def _open_events(topic: TopicContext, source: Source, replay: Replay) -> Iterato
 def _read_input(topic: TopicContext, sources: Sequence[Source], types: Types, names: Sequence[str]) -> DataFrame | None:
     """See `Scope.read_input`. Cost: reads and transforms everything that the sources still have."""
     value = F.struct(*[F.col("value")[name].alias(name) for name in names]).alias("value")
-    log = replace(topic.log, types=types)
     found = []
     for source in sources:
         with skip_unreadable(source):
             replay = source.open_replay(topic)
-            parts = []
-            for records, options, _ in replay.read_all() if replay else ():
-                opened = open_source(topic, records, options, source.mapping, types)
-                rows = parse_input(log, opened, source.mapping, "ignore")[1].rows
-                parts.append(
-                    rows.filter("problem IS NULL AND value IS NOT NULL AND NOT tombstone").select("key", value)
-                )
+            parts = [
+                rows.filter("problem IS NULL AND value IS NOT NULL AND NOT tombstone").select("key", value)
+                for rows in parse_parts(topic, replay.read_all() if replay else (), source.mapping, types)
+            ]
             if parts and (upserts := frames.checkpoint_lazily(frames.union_all(parts), ordered=False)).count():
                 found.append(upserts)
     return frames.union_all(found) if found else None

@@ -20,12 +20,14 @@ def play_waiting_file(lake, folder):
     deliver(folder, "d1.csv", "1,one,1,I", "2,secret,1,I", "3,secret,1,I")
     config = init_people(lake, folder)
     lake.run(config)
-    deliver(folder, "d2.csv", "1,uno,2,U", "2,secret,2,U", "3,secret,2,U")
-    assert lake.topic("people").erase(keys=[2, 3]).unread_input == []
+    # No table has key 7 yet.
+    deliver(folder, "d2.csv", "1,uno,2,U", "2,secret,2,U", "3,secret,2,U", "7,secret,1,I")
+    receipt = lake.topic("people").erase(where="email = 'secret'")
+    assert (receipt.keys, receipt.unread_input) == (3, [])
     # This file arrives later, so the key has joined again.
     deliver(folder, "d3.csv", "3,back,3,I")
     (report,) = lake.run(config)
-    assert (report.counts["erased"], read_published(lake)) == (2, {1: "uno", 3: "back"})
+    assert (report.counts["erased"], read_published(lake)) == (3, {1: "uno", 3: "back"})
     # The row that waited is not newer when an overlapping export repeats it.
     deliver(folder, "d4.csv", "2,secret,2,U", "4,four,4,I")
     lake.run(config)
@@ -68,6 +70,16 @@ def test_the_next_run_reaches_the_sources_that_erase_does_not_know(lake, tmp_pat
     assert read_published(lake) == {1: "uno", 3: "back"}
 
 
+def test_a_condition_erases_the_loaded_rows_although_a_source_cannot_be_read(lake, tmp_path, caplog):
+    folder = tmp_path / "in"
+    deliver(folder, "d1.csv", "1,one,1,I", "2,secret,1,I")
+    lake.run(init_people(lake, folder))
+    (folder / "d2.parquet").write_text("not Parquet")
+    assert lake.topic("people").erase(where="email = 'secret'").keys == 1
+    assert "has not searched the input that waits in" in caplog.text
+    assert read_published(lake) == {1: "one"}
+
+
 def create_people(lake, source, name="people"):
     settings = {"publish.table": True}
     topic = lake.create_topic(name, key="STRING", value="STRING", settings=settings)
@@ -91,8 +103,8 @@ def test_waiting_versions_of_a_table_precede_the_erasure(lake, tmp_path):
 
     commit(a="1", b="secret", c="secret")
     load(topic, source)
-    commit(a="2", b="secret", c="secret")
-    assert topic.erase(keys=["b", "c"]).unread_input == []
+    commit(a="2", b="secret", c="secret", d="secret")
+    assert topic.erase(where="value = 'secret'").unread_input == []
     commit(c="back")
     assert load(topic, source) == {"a": "2", "c": "back"}
 
@@ -116,6 +128,9 @@ def test_waiting_messages_precede_the_erasure(lake, broker, monkeypatch):
     load(topic, source)
     send(a="2", b="secret")
     assert topic.erase("b").unread_input == []
+    assert load(topic, source) == {"a": "2", "c": "secret"}
+    send(d="private")
+    assert topic.erase(where="value = 'private'").keys == 1
     assert load(topic, source) == {"a": "2", "c": "secret"}
 
     # Without a client in this process, all that the next load reads has waited. A database's stream is like that.

@@ -3,10 +3,15 @@
 from __future__ import annotations
 
 from collections.abc import Sequence
-from typing import Protocol
+from typing import TYPE_CHECKING, Protocol
 
 from lakelog.log.stored_rows import LedgerRow
 from lakelog.model.topic_log import TopicLog
+
+if TYPE_CHECKING:
+    from pyspark.sql import DataFrame
+
+    from lakelog.api.binding.context import TopicContext
 
 
 class Rewindable(Protocol):
@@ -18,6 +23,9 @@ class Rewindable(Protocol):
 
     def list_waiting(self, log: TopicLog) -> dict[str, int] | None:
         """Return the positions of the input that waits, or None if only a load can tell."""
+
+    def read_waiting(self, topic: TopicContext) -> DataFrame | None:
+        """Return the ``key`` and ``value`` of the records that wait, or None if none do."""
 
     @property
     def identities(self) -> tuple[str, ...]:

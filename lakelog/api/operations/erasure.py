@@ -11,7 +11,7 @@ from lakelog.api.binding.context import TopicContext
 from lakelog.api.operations.snapshots import expire_snapshots
 from lakelog.api.operations.topics import side_erasure
 from lakelog.api.operations.topics.reloading import is_reloading, is_replaced
-from lakelog.api.operations.waiting_input import record_waiting
+from lakelog.api.operations.waiting_input import read_waiting_records, record_waiting
 from lakelog.erasure import erase, matching, progress, published, receipt, redaction
 from lakelog.erasure.matching import Matches
 from lakelog.erasure.occurrences import KeyOccurrences, find_occurrences
@@ -122,7 +122,7 @@ def _choose_keys(context: TopicContext, keys: Any, where: str | None) -> Matches
             effect=NOTHING_ERASED,
             fix=f"Run `{spell_command('run', context.name)}` first, or name the keys.",
         )
-    return matching.find_matches(context.log, where)
+    return matching.find_matches(context.log, where, waiting=read_waiting_records(context))
 
 
 def _erase_listed(context: TopicContext, keys: Sequence[Any], end: LogEnd, *, dry_run: bool) -> Erased:

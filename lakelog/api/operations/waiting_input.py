@@ -4,16 +4,42 @@ from __future__ import annotations
 
 import logging
 from collections.abc import Sequence
+from typing import TYPE_CHECKING
 
 from lakelog.api.binding.context import TopicContext
 from lakelog.api.binding.rewindable import Rewindable
 from lakelog.latest.erasure import waiting
 from lakelog.latest.erasure.erased_inputs import read_positions
+from lakelog.model.hints import spell_command
+from lakelog.model.warning import log_warning
+
+if TYPE_CHECKING:
+    from pyspark.sql import DataFrame
 
 
 def has_unreached(context: TopicContext, sources: Sequence[Rewindable]) -> bool:
     """Return whether an erasure has yet to learn what waits in one of the sources."""
     return bool(waiting.find_unreached(context.log, context.properties, [source.identity for source in sources]))
+
+
+def read_waiting_records(context: TopicContext) -> list[DataFrame]:
+    """Read what waits in each declared source, for the condition of an erasure. Warn of one that cannot be read."""
+    found = []
+    for source in context.declared_sources.get(context.name, ()):
+        try:
+            records = source.read_waiting(context)
+        except Exception:
+            # An erasure must not wait for a source. The error may quote a row, so it is left to the run.
+            log_warning(
+                "%s: the condition has not searched the input that waits in %s, which cannot be read. Repeat the"
+                " erasure once `%s` has loaded it.",
+                context.name,
+                source,
+                spell_command("run", context.name),
+            )
+        else:
+            found += [] if records is None else [records]
+    return found
 
 
 def record_waiting(context: TopicContext, sources: Sequence[Rewindable]) -> dict[str, bool]:
