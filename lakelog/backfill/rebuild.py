@@ -318,7 +318,10 @@ class Rebuild(Successor):
     def _record_missing_files(self, new: TopicContext, lost: LostInput) -> None:
         """Enter the files whose records were copied in the ledger, so that they do not load again if they return."""
         for source, remainder in lost.remainders:
-            entries = [replace(entry, earlier=(), revision=0) for entry in lost.list_missing_entries(source)]
+            entries = [
+                replace(entry, earlier=(), revision=0, is_kept=entry.is_kept or not entry.is_empty)
+                for entry in lost.list_missing_entries(source)
+            ]
             if entries and not remainder.has_all_rows:
                 try_record(self.lake.open_topic(new.name), SourceToken.of(source.identity, entries), epoch=0)
 

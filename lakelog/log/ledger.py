@@ -38,7 +38,7 @@ ROW_TYPE = LEDGER_ROW_TYPE
 DUMP = "dump"
 CORRECTION = "correction"
 # The fields of an entry that are stored only if they are set.
-OPTIONAL_FIELDS = ("revision", "unpacked", "dump", "skipped", "settings", "is_empty")
+OPTIONAL_FIELDS = ("revision", "unpacked", "dump", "skipped", "settings", "is_empty", "is_kept")
 
 
 class _CacheKey(NamedTuple):
@@ -102,6 +102,7 @@ class LedgerEntry:
         skipped: Why the file was not loaded, if it is a copy or was set aside.
         settings: For a file that was set aside, a digest of the settings under which it failed.
         is_empty: None of its records were appended.
+        is_kept: The file was gone at a backfill, which copied its records into a load that has no files.
         has_final_break: Its content ends with a line break. None unless it is a file that was loaded in format 3.
         earlier: The entries that it has replaced under its name, oldest first.
     """
@@ -121,6 +122,7 @@ class LedgerEntry:
     reload: bool = False
     unplaced: bool = False
     is_empty: bool = field(default=False, compare=False)
+    is_kept: bool = field(default=False, compare=False)
     has_final_break: bool | None = field(default=None, compare=False)
     earlier: tuple[LedgerEntry, ...] = field(default=(), compare=False, repr=False)
 
@@ -363,6 +365,7 @@ def _parse_entry(content: Mapping[str, Any], appended_ms: int) -> LedgerEntry:
         reload=content.get("reload", False),
         unplaced=content.get("unplaced", False),
         is_empty=content.get("is_empty", content.get("records") == 0),
+        is_kept=content.get("is_kept", False),
         has_final_break=content.get("has_final_break"),
     )
 

@@ -203,6 +203,11 @@ class LedgerRow(StoredRow):
         return bool(self.content.get("skipped"))
 
     @property
+    def is_kept(self) -> bool:
+        """Whether a backfill has copied the file's records, because the file was gone."""
+        return bool(self.content.get("is_kept"))
+
+    @property
     def is_reloading(self) -> bool:
         """Whether the file is reverted, and is to be loaded again even if it is unchanged."""
         return bool(self.content.get("reload"))

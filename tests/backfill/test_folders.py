@@ -2,7 +2,7 @@
 
 import pytest
 
-from lakelog import NotFound, Refused
+from lakelog import InvalidRequest, NotFound, Refused
 from tests.backfill.project import Project
 
 pytestmark = [pytest.mark.long, pytest.mark.filterwarnings("ignore::lakelog.LakelogWarning")]
@@ -59,6 +59,28 @@ def test_rows_without_input_are_kept_in_their_order_unless_they_would_bypass_a_n
     project.deliver("day1.csv", "1,1,a,10", "2,1,b,20", "5,1,e,-5")
     project.run()
     assert project.read() == [(1, 10), (2, 21), (3, 33), (4, 41)]
+
+
+@pytest.mark.required
+def test_a_late_file_does_not_replace_kept_rows(lake, tmp_path):
+    project = Project(lake, tmp_path / "in")
+    project.load("2026-01-03.csv", "1,1,a,30")
+    (project.folder / "2026-01-03.csv").unlink()
+    for select in ("id, line, email, amount", "*"):
+        project.source["select"] = select
+        assert project.backfill(lost_rows="keep").kept == 1
+    project.deliver("2026-01-01.csv", "2,1,b,10")
+    project.run()
+    project.deliver("2026-01-02.csv", "1,1,a,20")
+    with pytest.raises(
+        InvalidRequest, match=r"02.csv arrived after 2026-01-03.csv.*backfill\(config, topic='orders'\)"
+    ):
+        project.run()
+    assert project.read() == [(1, 30), (2, 10)]
+    project.deliver("2026-01-03.csv", "1,1,a,30")
+    assert project.backfill().kept == 0
+    project.run()
+    assert project.read() == [(1, 30), (2, 10)]
 
 
 def test_a_new_key_keeps_erased_keys_and_reverted_files_out(lake, tmp_path):

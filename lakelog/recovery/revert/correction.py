@@ -183,11 +183,8 @@ def _place_late_file(
     """Treat a late file as a correction that ranks before the source's newer files, and before all appends since."""
     keys = set(placement.later)
     appends = order.appends
-    is_lost = any(
-        entry.source == source and entry.key in keys and entry.records and _has_lost_rows(appends, entry)
-        for entry in appends.entries
-    )
-    if is_lost:
+    entries = [entry for entry in appends.entries if entry.source == source and entry.key in keys]
+    if any(entry.is_kept or (entry.records and _has_lost_rows(appends, entry)) for entry in entries):
         everything = [OffsetRange("", index, 0, stop, 0) for index, stop in end.ends().items() if stop]
         doubtful = placement._replace(is_certain=False)
         return FileCorrection(paths, everything, [], is_known=False, is_from_source=True, placement=doubtful)

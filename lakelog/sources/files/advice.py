@@ -10,7 +10,14 @@ from typing import NamedTuple
 from lakelog.errors import NOTHING_WRITTEN, InvalidRequest, Refused
 from lakelog.log.ledger import LedgerEntry
 from lakelog.model.hazards import Hazard
-from lakelog.model.hints import cli_hint, command_hint, locate_source_option, spell_option, spell_source_option
+from lakelog.model.hints import (
+    backfill_hint,
+    cli_hint,
+    command_hint,
+    locate_source_option,
+    spell_option,
+    spell_source_option,
+)
 from lakelog.model.input_settings import (
     ALLOWED_HAZARDS,
     COPIED_FILE,
@@ -19,7 +26,7 @@ from lakelog.model.input_settings import (
     LATE_FILE,
     REMOVED_FILES,
 )
-from lakelog.model.text import choose_hint, choose_source_hint, format_count
+from lakelog.model.text import choose_hint, choose_source_hint, format_count, get_hinted_topic
 from lakelog.sources.files.listing import File
 from lakelog.sources.files.name_order import ARRIVAL, MODIFIED, NAME
 from lakelog.sources.files.plan import REVERTED, WAIT_MINUTES
@@ -128,10 +135,22 @@ def describe_late_changes(name: str, newer: str, *, is_certain: bool) -> Hazard:
     """Describe the hazard of appending a late file as the newest. If it is certainly late, its place was not found."""
     problem = f"{name} arrived after {newer}, and replaces later changes of its keys."
     if is_certain:
-        remedy = "The log no longer has those loads. Append a copy without the rows that have changed since."
+        remedy = (
+            "The log no longer has those loads. If the folder has their files, run"
+            f" {backfill_hint(get_hinted_topic())}. Otherwise append a copy without the rows that have changed since."
+        )
     else:
         remedy = f"To keep the later changes, set {_locate_order(NAME)}. {_advise_arrival()}"
     return Hazard(f"{problem} {remedy}", kind=LATE_FILE)
+
+
+def describe_late_messages(name: str, newer: str) -> Hazard:
+    """Describe the hazard of a late file of change events that nothing but their arrival orders."""
+    return Hazard(
+        f"{name} arrived after {newer}, and replaces later changes of its keys, because the topic orders by arrival.",
+        kind=LATE_FILE,
+        fix=f"To load all files in the order of their names, run {backfill_hint(get_hinted_topic())}.",
+    )
 
 
 def describe_late_load(name: str) -> Hazard:
