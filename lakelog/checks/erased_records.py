@@ -115,7 +115,7 @@ class ErasureRule:
         `erased_keys`), so only a dump that was consumed before is old.
 
         Cost: none without erasures. Otherwise a pass over the request's keys. Only if that finds an erased key, also
-        two more passes and a lookup of those keys.
+        up to three more passes and a lookup of those keys.
         """
         source = _describe_source(request, token)
         if not self.erasures or (is_dump and source is None):
@@ -128,9 +128,10 @@ class ErasureRule:
                 return request
             live = self._find_live(request.rows, {row["own"] for row in found})
             listed = self._list_limits(found, live, source, is_dump=is_dump, has_offsets=request.offsets)
-            limits = frames.create_local_frame(self.log.spark, LIMIT_COLUMNS, listed)
-            same = F.expr(f"e_key = {self._digest_sql} AND e_src = coalesce(src, '')")
-            rows = frames.checkpoint_lazily(request.rows).join(F.broadcast(limits), same, "left")
+            records = frames.checkpoint_lazily(request.rows)
+            if self.log.rule.versioned and any(limit.waited_from < limit.waited_until for limit in listed):
+                listed = self._add_waiting_versions(records, listed, found)
+            rows = self._join_limits(records, listed)
             is_old = self._select_is_old()
             is_undated = F.lit(source is not None and source.is_stream and not request.offsets)
             may_have_waited = is_undated & ~is_old & F.expr("NOT e_is_live") & ~_select_is_delete()
@@ -145,10 +146,7 @@ class ErasureRule:
                 back=(is_stored & (~_select_is_delete() | is_published)).cast("int"),
                 deletes=(is_stored & _select_is_delete()).cast("int"),
                 doubtful=may_have_waited.cast("int"),
-                waited=_select_has_waited().cast("int"),
             )
-            if counts["waited"] and self.log.rule.versioned:
-                self._record_waiting_versions(rows, found)
         warnings = {
             OLD_RECORDS: counts["old"],
             MAY_BE_NEW: counts["uncertain"],
@@ -190,8 +188,14 @@ class ErasureRule:
             return set()
         return {row["digest"] for row in known.filter("NOT tombstone").selectExpr(digest).collect()}
 
-    def _record_waiting_versions(self, rows: DataFrame, found: Sequence[Row]) -> None:
-        """Treat the versions of the records that waited like those that were erased."""
+    def _join_limits(self, records: DataFrame, limits: Sequence[_Limit]) -> DataFrame:
+        listed = frames.create_local_frame(self.log.spark, LIMIT_COLUMNS, limits)
+        same = F.expr(f"e_key = {self._digest_sql} AND e_src = coalesce(src, '')")
+        return records.join(F.broadcast(listed), same, "left")
+
+    def _add_waiting_versions(self, records: DataFrame, limits: Sequence[_Limit], found: Sequence[Row]) -> list[_Limit]:
+        """Treat the versions of the records that waited like those that were erased, in this load and in later ones."""
+        rows = self._join_limits(records, limits)
         newest = format_version(self.log, F.max(self.log.rule.version()))
         by_key: dict[str, Any] = dict(rows.filter(_select_has_waited()).groupBy("e_key").agg(newest).collect())
         versions: dict[str, Any] = {}
@@ -200,6 +204,11 @@ class ErasureRule:
                 versions |= dict.fromkeys(digests, by_key[own])
         if versions:
             record_versions(self.log, versions, now=self.erasures[-1].at)
+        extended = []
+        for limit in limits:
+            waited = [by_key[limit.digest]] if by_key.get(limit.digest) is not None else []
+            extended.append(limit._replace(versions=json.dumps([*json.loads(limit.versions), *waited])))
+        return extended
 
     def _list_limits(
         self,

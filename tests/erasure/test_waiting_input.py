@@ -24,10 +24,10 @@ def play_waiting_file(lake, folder):
     deliver(folder, "d2.csv", "1,uno,2,U", "2,secret,2,U", "3,secret,2,U", "7,secret,1,I")
     receipt = lake.topic("people").erase(where="email = 'secret'")
     assert (receipt.keys, receipt.unread_input) == (3, [])
-    # This file arrives later, so the key has joined again.
-    deliver(folder, "d3.csv", "3,back,3,I")
+    # This file arrives later, so key 3 has joined again. It only repeats the row of key 7.
+    deliver(folder, "d3.csv", "3,back,3,I", "7,secret,1,I")
     (report,) = lake.run(config)
-    assert (report.counts["erased"], read_published(lake)) == (3, {1: "uno", 3: "back"})
+    assert (report.counts["erased"], read_published(lake)) == (4, {1: "uno", 3: "back"})
     # The row that waited is not newer when an overlapping export repeats it.
     deliver(folder, "d4.csv", "2,secret,2,U", "4,four,4,I")
     lake.run(config)
