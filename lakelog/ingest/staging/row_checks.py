@@ -11,7 +11,7 @@ from lakelog.ingest.columns import is_inferred, is_struct
 from lakelog.ingest.values.numbers import INTEGERS
 from lakelog.model.config import INFERRED
 from lakelog.model.hazards import Hazard, allow_hint
-from lakelog.model.hints import copy_hint
+from lakelog.model.hints import backfill_hint, copy_hint
 from lakelog.model.input_settings import (
     ALLOWED_HAZARDS,
     EMPTY_ORDER,
@@ -115,8 +115,11 @@ def describe(log: TopicLog, kind: str, *, location: str, name: str, text: str, c
     else:
         example = f", so {shown} becomes {text.lstrip('0')[:60] or 0}" if text else ""
         problem = f"{name} has leading zeros, but was inferred to be an integer{example}"
-        retyped = copy_hint(log.name, select=f"*, string({column}) AS {column}")
-        remedy = f"make the column a STRING with {retyped}"
+        select = f"* EXCEPT ({column}), string({column}) AS {column}"
+        remedy = (
+            f"declare the column as a STRING and run {backfill_hint(log.name)}. For a topic without sources, use"
+            f" {copy_hint(log.name, select=select)}"
+        )
     others = f" (like {format_count(count - 1, 'other row')})" if count > 1 else ""
     return Hazard(
         f"{location}{others}: {problem}.",

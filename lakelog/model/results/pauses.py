@@ -32,7 +32,7 @@ class Pause(Result):
         """Describe the state, to follow the topic's name."""
         if self.accepted:
             pause = f" The topic is still {replace(self, accepted=[]).describe()}" if self.paused else ""
-            return f"accepted {', '.join(self.accepted)}. That input now loads as it is.{pause}"
+            return f"accepted {', '.join(self.accepted)}. That input no longer stops a load.{pause}"
         if not self.paused:
             return "not paused." if self.repeated else "resumed. The next run loads what its sources have."
         reason = f" ({self.reason})" if self.reason else ""

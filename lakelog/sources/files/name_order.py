@@ -12,6 +12,7 @@ from __future__ import annotations
 
 import datetime
 import functools
+import itertools
 import re
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from typing import Any, NamedTuple
@@ -46,6 +47,8 @@ EPOCH_STEP = 0.002
 MISTYPED_DAYS = 300
 # Copying a folder shuffles its modification times, but hardly by this much.
 HOUR_NS = 3600 * 10**9
+# A number that is this many times its predecessor suggests that the count has restarted, as from week 52 to week 1.
+RESTART_FACTOR = 4
 # A run plans several times, and a continuous run in every cycle, with nearly the same names.
 MAX_CACHED_NAMES = 100_000
 
@@ -223,6 +226,26 @@ class NameOrder:
             last_of_kind[kind] = name
         return pairs
 
+    def list_restarts(self, names: Iterable[str]) -> list[tuple[list[str], list[str]]]:
+        """Find each series of sorted names whose count seems to have restarted, as in 1231 and 0101.
+
+        Returns:
+            The names with the low numbers, which were all written later, and those with the high numbers.
+        """
+        series: dict[str, list[str]] = {}
+        for name in names if self._file_order is None else ():
+            if not self._parsed[name].days:
+                series.setdefault(self._parsed[name].series, []).append(name)
+        restarts = []
+        for members in series.values():
+            for index, (first, second) in enumerate(itertools.pairwise(members), start=1):
+                if _is_jump(self._parsed[first].numbers, self._parsed[second].numbers):
+                    low = members[:index]
+                    high = members[index:]
+                    if min(map(self._times.__getitem__, low)) > max(map(self._times.__getitem__, high)) + HOUR_NS // 2:
+                        restarts.append((low, high))
+        return restarts
+
     def get_day(self, name: str) -> datetime.date | None:
         """Return the date in a name."""
         return self.positions[name].day if name in self.positions else None
@@ -246,6 +269,12 @@ class NameOrder:
         if older.day and newer.day and older.day != newer.day:
             return older.day < newer.day
         return older.series == newer.series and older.numbers < newer.numbers
+
+    def are_parallel(self, first: str, second: str) -> bool:
+        """Return whether two ordered names seem to come from different partitions, as t+0+200 and t+1+100 do."""
+        one = self.positions[first]
+        other = self.positions[second]
+        return one.day == other.day and one.numbers[:-1] != other.numbers[:-1] and not self._parsed[first].has_time
 
     def compare_with(self, names: Sequence[str]) -> Callable[[str], bool]:
         """Return a test of whether a name precedes any of ``names``. It looks only at the newest of them."""
@@ -310,6 +339,12 @@ class NameOrder:
                     if len(answers) > 1 and self._times[first] >= self._times[second]:
                         return Ambiguity(first, second, readings)
         return None
+
+
+def _is_jump(first: Sequence[int], second: Sequence[int]) -> bool:
+    """Return whether the first number in which two names differ grows by the `RESTART_FACTOR`."""
+    low, high = next(((one, other) for one, other in zip(first, second, strict=True) if one != other), (0, 0))
+    return high >= RESTART_FACTOR * max(low, 1)
 
 
 def _may_be_newer(first: str, second: str) -> bool:

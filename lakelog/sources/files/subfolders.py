@@ -151,7 +151,8 @@ def describe_stray(source: DirectorySettings, file: File, *, others: int) -> Haz
     return Hazard(
         f"{file.path} is new and named like the data, but {place}.{more}",
         kind=UNREAD_FOLDER,
-        fix=f"{loading} To leave this folder out, set {spell_source_option('exclude', exclude)}.",
+        fix=f"{loading} To leave this folder out, set {spell_source_option('exclude', exclude)}. The following"
+        " commands only end the stop, and do not load such files either.",
         exclude=exclude,
     )
 

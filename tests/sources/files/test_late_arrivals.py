@@ -83,6 +83,23 @@ def test_under_a_guessed_order_only_old_rows_that_return_stop():
     assert (topic.run(), topic.rows) == (None, {1: 3, 2: 2})
 
 
+@pytest.mark.parametrize(
+    ("older", "newer", "is_doubtful"),
+    [
+        (*DATED, True),
+        ("t+0+0000000002.csv", "t+0+0000000003.csv", True),
+        ("20260101-090000123.csv", "20260101-100000001.csv", True),
+        ("t+0+0000000002.csv", "t+1+0000000001.csv", False),
+    ],
+)
+def test_a_late_file_of_change_events_is_compared_with_those_of_its_partition(older, newer, is_doubtful):
+    topic = PlannedTopic(Folder(), preset="dms")
+    topic.folder.write(newer, HEADER + b"1,3\n")
+    topic.run()
+    topic.folder.write(older, HEADER + b"1,2\n")
+    assert (f"{older} arrived after {newer}" in str(topic.run())) == is_doubtful
+
+
 @pytest.mark.long
 def test_the_advice_corrects_the_published_table(spark, cli, tmp_path, monkeypatch):
     monkeypatch.chdir(tmp_path)

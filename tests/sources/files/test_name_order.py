@@ -72,6 +72,20 @@ def test_changes_whose_doubtful_names_contradict_the_times(names, settings):
     assert write_all(create(**settings), f"{newer} {older}") == 1
 
 
+@pytest.mark.parametrize("names", ["1230 1231 0101 0102", "3001 3101 0102", "week51 week52 week1", "h22 h23 h00"])
+@pytest.mark.parametrize(
+    ("settings", "step", "stops"), [({}, 3600, True), ({}, 5, False), ({"file_order": "name"}, 3600, False)]
+)
+def test_a_count_that_has_restarted(names, settings, step, stops):
+    topic = create(**settings)
+    for qty, name in enumerate(names.split()):
+        topic.folder.write(f"{name}.csv", b"id,qty\n1,%d\n" % qty, START + step * (qty - 5))
+    assert ("by its name, but was modified earlier" in str(topic.run())) == stops
+    if stops:
+        topic.settings["file_order"] = "modified"
+        assert (topic.run(), topic.rows) == (None, {1: qty})
+
+
 def test_a_doubtful_order_of_files_with_different_keys_is_no_hazard():
     topic = create()
     topic.folder.write("x_v2.csv", b"id,qty\n2,2\n")

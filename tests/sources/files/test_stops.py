@@ -1,10 +1,15 @@
 """Folders whose files would give wrong rows stop before the write, and similar correct ones load."""
 
 import gzip
+import json
+import re
 import shutil
 from pathlib import Path
 
 import pytest
+
+from lakelog import Lake
+from tests.sources.files.projects import CONFIG
 
 pytestmark = pytest.mark.long
 HOUR = 3600
@@ -98,6 +103,34 @@ def test_a_new_file_in_a_subfolder(project):
     project.stop("unread_folder")
     project.configure(recursive=True, exclude=["archive/*", "notes/*"])
     assert project.run() == {1: 1, 2: 2, 3: 3, 4: 4}
+
+
+@pytest.mark.required
+def test_a_late_file_of_messages_without_positions(project):
+    def write(day, qty):
+        message = {"database": "s", "table": "t", "type": "INSERT", "pkNames": ["id"], "data": [{"id": 1, "qty": qty}]}
+        project.write(f"2026-01-0{day}.json", json.dumps(message))
+
+    project.declare(source={"decode": "canal"})
+    write(3, 30)
+    assert project.run() == {1: 30}
+    write(2, 20)
+    project.call(re.search(r"`lakelog (backfill t)`", project.stop("late_file"))[1] + " --yes")
+    assert [project.read(), project.run()] == [{1: 30}] * 2
+
+
+def test_the_advice_for_leading_zeros_keeps_them(project):
+    settings = {"publish.table": True, "inferred.columns": "*"}
+    project.declare(settings=settings)
+    project.write("2026-01-01.csv", "id,qty", "1,80331")
+    project.run()
+    project.write("2026-01-02.csv", "id,qty", "2,01067")
+    backfill, copy = re.findall(r"`lakelog (.*?)`", project.stop("leading_zeros"))[:2]
+    project.call(copy.replace("NEW", "other"))
+    assert Lake(project.spark, "./lake").topic("other").get(1, fresh=True)["qty"] == "80331"
+    CONFIG.write_text(CONFIG.read_text().replace("qty INT", "qty STRING", 1))
+    project.call(f"{backfill} --yes")
+    assert project.run() == {1: "80331", 2: "01067"}
 
 
 def test_a_new_file_behind_a_link(project):

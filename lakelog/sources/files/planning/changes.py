@@ -38,6 +38,10 @@ class ChangePlanner(Planner):
             if is_clearly_before(times[second], times[first]):
                 hazard = advice.describe_doubtful_order(second, first)
                 self.doubts[second] = Placement((keys[first],), hazard, is_certain=False)
+        for low, high in self.order.list_restarts(times):
+            later = tuple(keys[name] for name in low)
+            for name in high:
+                self.doubts[name] = Placement(later, advice.describe_doubtful_order(name, low[0]), is_certain=False)
         earlier = [entry.key for entry in self.in_force]
         for name, key in keys.items():
             if name in self.mistyped and earlier:

@@ -98,17 +98,22 @@ class Planner(ABC):
             hazard = self.hazards.get(delivery.name, load.hazard)
             self.plan.loads.append(replace(load, hazard=hazard, day=self.order.get_day(delivery.name)))
 
-    def question_overtaken_files(self) -> None:
-        """Make each late file, and each copy of an old one, stop if it overwrites a key of a later file."""
+    def question_overtaken_files(self, describe: Callable[[str, str], Hazard]) -> None:
+        """Make each late file, and each copy of an old one, stop if it overwrites a key of a later file.
+
+        ``describe`` takes the names of both files.
+        """
         for index, load in enumerate(self.plan.loads):
             if load.placement or load.is_correction:
                 continue
             name = load.delivery.name
             later = self._list_newer(name)
+            if self.source.is_change_stream:
+                later = [entry for entry in later if not self.order.are_parallel(name, entry.delivery)]
             if not later and name in self.resent and self.resent[name].taken_ms:
                 later = self._list_loaded_after(self.resent[name])
             if later:
-                hazard = advice.describe_guessed_arrival(name, later[-1].delivery)
+                hazard = describe(name, later[-1].delivery)
                 placement = Placement(tuple(entry.key for entry in later), hazard, is_certain=False)
                 self.plan.loads[index] = replace(load, placement=placement)
 
