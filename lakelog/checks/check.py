@@ -49,7 +49,8 @@ class Attempt:
 
     Attributes:
         log: The topic with the types of the records.
-        stored: The topic with the types of its rows. It differs from ``log`` while columns are about to be added.
+        stored: The topic with the types of its rows. It differs from ``log`` while columns are about to be added,
+            because every check also runs before that. A check reads the topic's tables through this one.
         properties: The log's table properties.
         end: The log end on which the attempt builds.
         erasures: The erased keys at ``end``.
@@ -86,8 +87,6 @@ class AppendCheck:
         new_properties: Returns the properties that the log needs before the native writer commits these records.
         needs_spark: Returns why an attempt needs Spark for this check, as a clause about the topic, or None.
         pins_log: The records that it returns are right only at the attempt's log end, so they commit only there.
-        precedes_new_columns: It also runs when the records are validated before the topic gets new columns, because
-            it completes or drops records that would be invalid.
     """
 
     name: str
@@ -99,7 +98,6 @@ class AppendCheck:
     new_properties: Callable[[Attempt, Sequence[Record]], Mapping[str, str]] = lambda attempt, records: {}
     needs_spark: Callable[[Attempt], str | None] = lambda attempt: None
     pins_log: bool = False
-    precedes_new_columns: bool = False
 
 
 class Checked(NamedTuple):
@@ -133,11 +131,6 @@ class Checklist:
                 check.on_commit(attempt, current)
 
         return Checked(request, replace(options, require_current=require_current))
-
-    def preview_records(self, attempt: Attempt, request: Request) -> Request:
-        """Return the records that must be valid before the topic gets new columns for them."""
-        early = Checklist(tuple(check for check in self.checks if check.precedes_new_columns))
-        return early.check_records(attempt, request).request
 
     def check_batch(self, attempt: Attempt, batch: Batch) -> dict[str, int]:
         """Return the warnings for a staged batch."""

@@ -61,7 +61,7 @@ def flag_unknown_keys(attempt: Attempt, request: Request) -> Request:
 
 
 def _find_unknown_keys(attempt: Attempt, rows: DataFrame) -> Affected:
-    log = attempt.log
+    log = attempt.stored
     records = rows.filter("problem IS NULL").withColumn("updated", log.rule.version())
     by_key = records.groupBy("key").agg(F.min(IS_UPDATE).alias(IS_UPDATE), F.max("updated").alias("updated"))
     updated = by_key.filter(IS_UPDATE)
@@ -83,7 +83,7 @@ def _had_full_load(attempt: Attempt, request: Request) -> bool:
     """Return whether this append or an earlier one has a file or a message of a full load."""
     if request.changes is not None:
         with tables.translate_errors(attempt.log.name):
-            loaded = read_history(attempt.log, request.rows).filter(f"{read_header_sql(LOADED_HEADER)} IS NOT NULL")
+            loaded = read_history(attempt.stored, request.rows).filter(f"{read_header_sql(LOADED_HEADER)} IS NOT NULL")
             if SNAPSHOT in request.events or not loaded.isEmpty():
                 return True
     appends = Appends(attempt.stored)

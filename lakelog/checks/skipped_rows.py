@@ -32,9 +32,17 @@ if TYPE_CHECKING:
 
 
 def flag_skipped_rows(
-    log: TopicLog, source: TabularInput | RecordSource, mapping: RowMapping, request: Request, end: LogEnd, now: int
+    stored: TopicLog,
+    log: TopicLog,
+    source: TabularInput | RecordSource,
+    mapping: RowMapping,
+    request: Request,
+    end: LogEnd,
+    now: int,
 ) -> Request:
     """Add a hazard to the request of a source if ``where`` skips the newest row of a live key.
+
+    The input is parsed into the types of ``log``, which may be wider than the ``stored`` ones.
 
     Cost: With ``where``, the input is parsed once more, and the keys of the skipped rows are looked up.
     """
@@ -45,7 +53,7 @@ def flag_skipped_rows(
     with tables.translate_errors(log.name), tables.translate_input_errors():
         try:
             mapped = apply_mapping(source, marking, log.types, raw=False, ignore_unknown=True)
-            stale = _find_stale_keys(log, mapped.request(log.types, ignore_unknown=True).rows, end, now)
+            stale = _find_stale_keys(stored, log, mapped.request(log.types, ignore_unknown=True).rows, end, now)
         except Exception as error:
             if not (isinstance(error, Invalid) or is_fault_of_query(error)):
                 raise
@@ -90,7 +98,7 @@ def _mark_instead_of_skipping(mapping: RowMapping) -> RowMapping | None:
     return replace(mapping, select=select, where=" AND ".join(choices) or None)
 
 
-def _find_stale_keys(log: TopicLog, rows: DataFrame, end: LogEnd, now: int) -> Affected:
+def _find_stale_keys(stored: TopicLog, log: TopicLog, rows: DataFrame, end: LogEnd, now: int) -> Affected:
     """Find the keys whose newest row is skipped, and that are live without it."""
     records = validate_records(log, rows, now, keep=("skipped",)).filter("problem IS NULL")
     # The advice for a row from the future is to skip it.
@@ -102,9 +110,9 @@ def _find_stale_keys(log: TopicLog, rows: DataFrame, end: LogEnd, now: int) -> A
     wanted = collect_keys(log, batch.filter("skipped"))
     if not wanted.count:
         return Affected()
-    current = look_up_rows(log, read_topic_state(log, known=end), wanted)
-    stored = current.select("key", "tombstone", F.lit(False).alias("skipped"), "version")
+    current = look_up_rows(stored, read_topic_state(stored, known=end), wanted)
+    known = current.select("key", "tombstone", F.lit(False).alias("skipped"), "version")
     rank = "struct(version, src, block, row_order)" if log.rule.versioned else "struct(src, block, row_order)"
     is_stale = f"max_by(skipped, {rank}) AND NOT max_by(tombstone, if(skipped, NULL, {rank})) AS is_stale"
-    keys = wanted.match(batch).unionByName(stored, allowMissingColumns=True).groupBy("key").agg(F.expr(is_stale))
+    keys = wanted.match(batch).unionByName(known, allowMissingColumns=True).groupBy("key").agg(F.expr(is_stale))
     return find_affected(keys.filter("is_stale").select("key"))

@@ -14,9 +14,11 @@ from typing import TYPE_CHECKING
 from lakelog.checks.known_keys import UNREADABLE
 from lakelog.checks.outcome import IS_PUBLISHED, rank_all
 from lakelog.ingest.columns import fold_name
+from lakelog.ingest.inputs.renames import pair_names
 from lakelog.ingest.messages.stated import FieldPath
 from lakelog.ingest.request import Request
 from lakelog.ingest.staging.examples import find_affected
+from lakelog.ingest.staging.hazards import advise_on_rename
 from lakelog.latest.fresh import read_fresh_rows, read_topic_state
 from lakelog.log.origins import combines_tables, read_header_sql
 from lakelog.model.changes import INSERTED, PARTIAL_INSERT, POSITION_HEADER, SNAPSHOT, SNAPSHOT_HEADER
@@ -24,7 +26,7 @@ from lakelog.model.column_settings import CARRYING_SETTINGS, select_columns
 from lakelog.model.comments import walk_fields
 from lakelog.model.hazards import Hazard, is_reported
 from lakelog.model.hints import backfill_hint
-from lakelog.model.input_settings import DROPPED_COLUMN, MISSING_DEFAULT
+from lakelog.model.input_settings import DROPPED_COLUMN, MISSING_DEFAULT, RENAMED_COLUMN
 from lakelog.model.mapping import RowMapping
 from lakelog.model.names import quote_identifier, quote_literal
 from lakelog.model.records import UNUSED_FIELD
@@ -60,6 +62,7 @@ def flag_outdated_rows(stored: TopicLog, log: TopicLog, request: Request, mappin
         hazards += _check_new_columns(stored, log, request, columns)
         if request.changes is not None and not combines_tables(request.changes):
             hazards += _check_lacking_schemas(stored, log, request, columns)
+            hazards += _check_renames(log, request, columns)
             hazards += _check_inserts(stored, log, request, columns, is_mapped=bool(mapping.transforms))
     return replace(request, hazards=(*request.hazards, *hazards)) if hazards else request
 
@@ -126,6 +129,28 @@ def _check_lacking_schemas(
     problem = "The source no longer has the column {names}, but its value stays in {rows} that no message has changed."
     hazards = _describe(records, kept, DROPPED_COLUMN, problem, SNAPSHOT_ADVICE)
     return hazards + _describe_defaults(log, request, records, unset)
+
+
+def _check_renames(log: TopicLog, request: Request, columns: Mapping[str, str]) -> list[Hazard]:
+    """Find a column that a new one replaces within a batch without schemas. Cost: one job, if a column is new."""
+    assert request.changes is not None
+    is_whole = not request.omits_nulls and "absent" in request.rows.columns
+    if not (request.new_columns and is_whole) or request.changes.schemas or not is_reported(log.config, RENAMED_COLUMN):
+        return []
+    rows = request.rows.filter("problem IS NULL AND NOT tombstone AND value IS NOT NULL")
+    layouts = [set(absent or ()) for (absent,) in rows.select("absent").distinct().collect()]
+    with_new = [absent for absent in layouts if not absent.issuperset(request.new_columns)]
+    # Staging reports a column that the whole batch lacks.
+    replaced = set.intersection(*with_new) - set.intersection(*layouts) if with_new else set()
+    old = [name for name in columns.values() if name in replaced]
+    return [
+        Hazard(
+            f"The messages change from the column {before} to {after}, so its values would be split between both.",
+            kind=RENAMED_COLUMN,
+            fix=advise_on_rename(before, after),
+        )
+        for after, before in pair_names(old, request.new_columns).items()
+    ]
 
 
 def _check_inserts(

@@ -36,8 +36,8 @@ def is_wanted(log: TopicLog) -> bool:
     return is_default and get_load().may_stop and is_reported(log.config, UNVERSIONED_DELETE)
 
 
-def check_batch(log: TopicLog, batch: Batch) -> dict[str, int]:
-    """Stop if such a delete follows the record that stays its key's row.
+def check_batch(stored: TopicLog, log: TopicLog, batch: Batch) -> dict[str, int]:
+    """Stop if such a delete follows the record that stays its key's row. The batch has the types of ``log``.
 
     Cost: a lookup of the keys of such deletes, if there are any.
     """
@@ -49,7 +49,7 @@ def check_batch(log: TopicLog, batch: Batch) -> dict[str, int]:
         deleted_at = (
             "max(if(is_new AND tombstone AND version IS NULL, offset, NULL)) OVER (PARTITION BY partition, key)"
         )
-        records = rank_keys(log, log, batch.rows, deletes).withColumn("deleted_at", F.expr(deleted_at))
+        records = rank_keys(stored, log, batch.rows, deletes).withColumn("deleted_at", F.expr(deleted_at))
         lost = find_affected(records.filter(f"{IS_PUBLISHED} AND offset < deleted_at").select("key"))
     return _report(log, lost)
 

@@ -161,13 +161,14 @@ def capture_end(log: TopicLog, options: AppendOptions, known: LogEnd | None) -> 
     return CapturedEnd(end, cached=end is advanced)
 
 
-def validate(log: TopicLog, request: Request, options: AppendOptions, end: LogEnd, now: int) -> None:
-    """Raise the error that would reject the request. Nothing is written except a failing quality verdict."""
+def validate(log: TopicLog, request: Request, options: AppendOptions, end: LogEnd, now: int) -> Batch:
+    """Stage a request, and raise the error that would reject it. Nothing is written but a failing quality verdict."""
     batch = stage_batch(log, request, options, end, now, assume=False)
     conditions = _build_conditions(log, request, batch, options)
     if options.gate is not None:
         options.gate.validate(batch)
     check_expected_offsets(log, batch, conditions.expectations, end.ends(), per_key=conditions.per_key)
+    return batch
 
 
 def stage_batch(

@@ -32,8 +32,8 @@ MISSING_ORDER = "missing_order"
 #: A table of a database other than PostgreSQL lacks a column. It may only be hidden from the user, and NULL would
 #: replace its values. Or the schema of change events has lost a column, whose values stay in the unchanged rows.
 DROPPED_COLUMN = "dropped_column"
-#: A file lacks a column and brings a new one. If that is a rename, the values are split between both. If it is not,
-#: list the new one in ``inferred.columns``.
+#: A file or a Debezium message lacks a column and brings a new one. If that is a rename, the values are split between
+#: both. If it is not, list the new one in ``inferred.columns``.
 RENAMED_COLUMN = "renamed_column"
 #: A file brings a new column such as ``op`` or ``is_deleted``, so deletes may be lost. Set ``delete_when``, or
 #: list the column in ``inferred.columns``.

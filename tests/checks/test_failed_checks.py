@@ -17,7 +17,7 @@ def check_skipped_rows(monkeypatch, error):
 
     monkeypatch.setattr(skipped_rows, "apply_mapping", fail)
     log = SimpleNamespace(name="orders", config=TopicConfig({}), types=None)
-    return skipped_rows.flag_skipped_rows(log, None, RowMapping.of(where="qty > 0"), "request", None, 0)
+    return skipped_rows.flag_skipped_rows(log, log, None, RowMapping.of(where="qty > 0"), "request", None, 0)
 
 
 @pytest.mark.parametrize("kind", [InvalidRequest, connect.AnalysisException, connect.NumberFormatException])

@@ -199,6 +199,41 @@ def test_a_late_partial_update_stops_if_its_value_is_lost(lake, write_file):
         topic.append(write_file("2.csv", "id,b,rev", "1,3,3"), partial=True)
 
 
+@pytest.mark.parametrize(
+    ("settings", "source", "row", "hazard"),
+    [
+        pytest.param({}, {}, "2,1,U", "revived_key", marks=pytest.mark.required),
+        ({}, {"where": "op != 'X'"}, "1,2,X", "skipped_update"),
+        (
+            {"tombstone.skip.older": "true", "soft.delete.column": "gone"},
+            {"where": "op != 'X'"},
+            "1,2,X",
+            "skipped_update",
+        ),
+    ],
+)
+def test_a_file_that_stops_changes_no_type(lake, tmp_path, settings, source, row, hazard):
+    settings = {"unknown.columns": "add", "inferred.columns": "*", **settings}
+    topic = lake.create_topic("t", key="id INT", value="rev INT", order_by="rev", settings=settings)
+    mapping = RowMapping.of(delete_when="op = 'D'", **source)
+    sources = [DirectorySource(str(tmp_path / "in"), sync=False, mapping=mapping)]
+    # One record is merged and one is not, so a lookup reads both tables.
+    deliver(tmp_path / "in/1.csv", "id,rev,op", "1,1,I", "2,1,I")
+    append_from(get_context(topic), sources)
+    topic.merge()
+    deliver(tmp_path / "in/2.csv", "id,rev,op", "2,,D")
+    append_from(get_context(topic), sources)
+
+    deliver(tmp_path / "in/3.csv", "id,rev,op,ssn", f"{row},a", "3,9000000000,I,b", "4,,D,")
+    with pytest.raises(InvalidRequest) as stopped:
+        append_from(get_context(topic), sources)
+    assert stopped.value.details["accept"][0].startswith(hazard)
+    assert lake.topic("t").types.value.simpleString() == "struct<rev:int>"
+    topic.resume(accept=stopped.value.details["accept"])
+    append_from(get_context(topic), sources)
+    assert lake.topic("t").types.value.simpleString() == "struct<rev:bigint,ssn:string>"
+
+
 def test_a_mass_delete_is_accepted_once(project, cli, spark):
     project(orders=", sync = true")
     deliver("orders/2026-01-01.csv", "id,v,n", *(f"{key},a,1" for key in range(9)))

@@ -252,4 +252,9 @@ def _advise_rename(missing: Sequence[str], names: Sequence[str]) -> str:
     old = missing[0]
     present = [name for name in names if name not in missing]
     (new,) = difflib.get_close_matches(old, present, n=1, cutoff=0.5) or ["NEW_NAME"]
-    return f' If the source renamed it, select "* EXCEPT ({new}), coalesce({new}, {old}) AS {old}".'
+    return f" {advise_on_rename(old, new)}"
+
+
+def advise_on_rename(old: str, new: str) -> str:
+    """Give the mapping that keeps a renamed column of a change stream under its old name."""
+    return f'If the source renamed it, select "* EXCEPT ({new}), coalesce({new}, {old}) AS {old}".'

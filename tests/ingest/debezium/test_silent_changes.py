@@ -1,6 +1,7 @@
 """What a change stream leaves out or repeats gives the right published rows, or stops before the write."""
 
 import json
+import re
 
 import pytest
 
@@ -70,6 +71,19 @@ def test_both_schemas_in_the_first_load(lake, tmp_path):
     dropped, added = stopped.value.details["hazards"]
     assert "no longer has the column note, but its value stays in 1 row" in dropped
     assert "added tier with a default, but it is NULL in 2 rows" in added
+
+
+@pytest.mark.required
+def test_a_column_that_is_renamed_within_a_batch(lake, tmp_path):
+    topic = create_vans(lake, **{"unknown.columns": "add"})
+    changes = [postgresql("c", van(1, "a"), 1), postgresql("c", {"id": 2, "title": "b"}, 2)]
+    with pytest.raises(InvalidRequest, match="from the column name to title") as stopped:
+        append(topic, tmp_path, *changes)
+    append(topic, tmp_path, *changes, select=re.search(r'select "(.*?)"', stopped.value.fix)[1])
+    assert sorted(topic.latest(fresh=True).select("id", "name").collect()) == [(1, "a"), (2, "b")]
+    # A column that is only added replaces none.
+    append(topic, tmp_path, postgresql("u", van(1, "c"), 3), postgresql("u", van(2, "d") | {"tier": "gold"}, 4))
+    assert lake.topic("vans").types.value.names == ["name", "tier"]
 
 
 def test_a_column_that_is_dropped_between_two_runs(lake, tmp_path):

@@ -239,13 +239,15 @@ def map_input(
     *,
     fit: bool,
 ) -> Mapped:
-    """Turn an opened input into records. The topic gets new columns only if what ``checks`` leave of them is valid."""
+    """Turn an opened input into records. The topic gets new columns only if the records pass the ``checks``."""
     describe = functools.partial(describe_attempt, context, replace(given, opened=opened), options)
 
-    def preview(wider: TopicLog, request: Request, end: LogEnd, now: int) -> Request:
-        return checks.preview_records(describe(wider, request, end, now), request)
+    def rehearse(wider: TopicLog, request: Request, end: LogEnd) -> None:
+        attempt = describe(wider, request, end, now)
+        checked = checks.check_records(attempt, request).request
+        checks.check_batch(attempt, append.validate(wider, checked, options, end, now))
 
-    request, captured = parse_and_evolve(context, opened, given.mapping, options, captured, now, preview, fit=fit)
+    request, captured = parse_and_evolve(context, opened, given.mapping, options, captured, now, rehearse, fit=fit)
     return Mapped(request, captured, describe(context.log, request, captured.end, now))
 
 

@@ -91,7 +91,6 @@ ERASED_KEYS = AppendCheck(
     on_commit=lambda attempt, current: _build_erasure_rule(attempt).require_current(current),
     natively=lambda attempt, records: erased_native.check_native_records(attempt.log, records, attempt.erasures),
     needs_spark=lambda attempt: "whose source may have old records of erased keys" if attempt.source_token else None,
-    precedes_new_columns=True,
 )
 # The same for the differences of a dump. Leaving a row out before the comparison would delete its key.
 ERASED_IN_DUMP = AppendCheck(
@@ -106,7 +105,7 @@ TIED_DELETES = AppendCheck(
     name="tied_deletes",
     applies=lambda attempt: redelivery.is_checked(attempt.log, attempt.properties),
     on_records=lambda attempt, request: redelivery.flag_redeliveries(
-        attempt.log, request, attempt.end, is_shared=attempt.options.is_shared
+        attempt.stored, request, attempt.end, is_shared=attempt.options.is_shared
     ),
     natively=lambda attempt, records: redelivery.check_native_records(attempt.log, records),
     needs_spark=lambda attempt: "where one file may undo another's delete" if attempt.options.is_shared else None,
@@ -127,7 +126,7 @@ LATE_KEYS = AppendCheck(
     name="late_keys",
     applies=lambda attempt: bool(_find_adopted_version(attempt)),
     on_records=lambda attempt, request: adopted_keys.flag_late_keys(
-        attempt.log, request, attempt.end, _find_adopted_version(attempt), is_shared=attempt.options.is_shared
+        attempt.stored, request, attempt.end, _find_adopted_version(attempt), is_shared=attempt.options.is_shared
     ),
     natively=lambda attempt, records: adopted_keys.check_native_records(
         attempt.log, records, _find_adopted_version(attempt)
@@ -146,7 +145,9 @@ def _flag_skipped_rows(attempt: Attempt, request: Request) -> Request:
     given = attempt.input
     if given.opened is None:
         return request
-    return flag_skipped_rows(attempt.log, given.opened, given.mapping, request, attempt.end, attempt.now)
+    return flag_skipped_rows(
+        attempt.stored, attempt.log, given.opened, given.mapping, request, attempt.end, attempt.now
+    )
 
 
 # Stops if ``where`` skips the newest row of a live key.
@@ -163,7 +164,7 @@ def _has_dropped_deletes(attempt: Attempt) -> bool:
 
 def _flag_dropped_deletes(attempt: Attempt, request: Request) -> Request:
     assert isinstance(attempt.input.opened, TransformedInput)
-    return flag_dropped_deletes(attempt.log, attempt.input.opened, attempt.input.mapping, request)
+    return flag_dropped_deletes(attempt.stored, attempt.input.opened, attempt.input.mapping, request)
 
 
 # Stops if a key stays live because a transform has dropped its delete.
@@ -237,7 +238,6 @@ COMPLETION = AppendCheck(
     on_records=_complete_records,
     needs_spark=_explain_carrying,
     pins_log=True,
-    precedes_new_columns=True,
 )
 
 
@@ -252,7 +252,6 @@ REWRITE = AppendCheck(
     applies=lambda attempt: attempt.input.rewrite is not None,
     on_records=_call_rewrite,
     pins_log=True,
-    precedes_new_columns=True,
 )
 
 
@@ -281,7 +280,6 @@ CORRECTED_FILES = AppendCheck(
     applies=_may_be_correction,
     on_records=_keep_later_loads,
     pins_log=True,
-    precedes_new_columns=True,
 )
 
 
@@ -304,7 +302,7 @@ OLDER_RECORDS = AppendCheck(
     name="older_records",
     applies=lambda attempt: attempt.log.config.flag(SKIP_OLDER) and _may_be_redelivered(attempt),
     on_records=lambda attempt, request: revivals.skip_older_records(
-        attempt.log, request, attempt.end, is_shared=attempt.options.is_shared
+        attempt.stored, request, attempt.end, is_shared=attempt.options.is_shared
     ),
     natively=_leave_barriers_to_spark,
     pins_log=True,
@@ -345,7 +343,7 @@ def _guards_deleted_keys(attempt: Attempt) -> bool:
 
 
 def _flag_revivals(attempt: Attempt, batch: Batch) -> dict[str, int]:
-    log = attempt.log
+    log = attempt.stored
     warnings = {}
     had_barriers = HAS_BARRIERS in attempt.properties
     opened = attempt.input.opened
@@ -378,7 +376,7 @@ REVIVED_KEYS = AppendCheck(
 UNVERSIONED_DELETES = AppendCheck(
     name="unversioned_deletes",
     applies=lambda attempt: unversioned_deletes.is_wanted(attempt.log),
-    on_batch=lambda attempt, batch: unversioned_deletes.check_batch(attempt.log, batch),
+    on_batch=lambda attempt, batch: unversioned_deletes.check_batch(attempt.stored, attempt.log, batch),
     natively=lambda attempt, records: unversioned_deletes.check_native_records(attempt.log, records),
 )
 
@@ -393,7 +391,7 @@ def _may_split_keys(attempt: Attempt) -> bool:
 SPLIT_KEYS = AppendCheck(
     name="split_keys",
     applies=_may_split_keys,
-    on_batch=lambda attempt, batch: find_split_keys(attempt.log, batch, attempt.end),
+    on_batch=lambda attempt, batch: find_split_keys(attempt.stored, batch, attempt.end),
 )
 # Stops at a file with several rows for a key that ``init`` has guessed.
 GUESSED_KEYS = AppendCheck(

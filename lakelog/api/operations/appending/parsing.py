@@ -3,13 +3,13 @@
 from __future__ import annotations
 
 import functools
+from collections.abc import Callable
 from dataclasses import replace
 from typing import TYPE_CHECKING
 
 from lakelog.api.binding.context import TopicContext
 from lakelog.api.operations.topics.configuration import require_publishable
 from lakelog.checks.cdc import resolve_changes
-from lakelog.checks.check import Rewrite
 from lakelog.checks.known_keys import find_unused_columns, read_known_keys
 from lakelog.checks.source_columns import flag_outdated_rows
 from lakelog.checks.unapplied_updates import flag_unapplied_updates
@@ -28,6 +28,7 @@ from lakelog.log import append
 from lakelog.log.append import AppendOptions, CapturedEnd, Gate
 from lakelog.log.append_conditions import require_same_settings
 from lakelog.maintenance import configure
+from lakelog.metadata.tail import LogEnd
 from lakelog.model.config import INFERRED
 from lakelog.model.input_settings import ALL_COLUMNS
 from lakelog.model.mapping import RowMapping
@@ -115,12 +116,13 @@ def parse_input(
             request = gate.bind(request)
     expected = [*list_names("value", log.types.value), *list_awaited(log.types.value, inferred)]
     request = resolve_changes(wider, request)
+    new_columns = tuple(name for name in list_names("value", value) if name not in expected)
+    request = replace(request, new_columns=new_columns)
     if request.changes is not None or request.offsets:
         request = flag_outdated_rows(log, wider, request, mapping)
         request = flag_unapplied_updates(log, wider, request, mapping)
     return wider, replace(
         request,
-        new_columns=tuple(name for name in list_names("value", value) if name not in expected),
         read_known_keys=functools.partial(read_known_keys, log),
         find_unused_columns=functools.partial(find_unused_columns, log),
     )
@@ -133,11 +135,11 @@ def parse_and_evolve(
     options: AppendOptions,
     captured: CapturedEnd,
     now: int,
-    preview: Rewrite,
+    rehearse: Callable[[TopicLog, Request, LogEnd], None],
     *,
     fit: bool,
 ) -> tuple[Request, CapturedEnd]:
-    """Map and parse the input. Add and widen the columns that it needs, once its ``preview`` is known to be valid."""
+    """Map and parse the input. Add and widen the columns that it needs, unless ``rehearse`` rejects its records."""
     # Adding columns changes the log's state, which ``as_of`` forbids.
     policy = context.config.text("unknown.columns") if options.as_of is None else "fail"
     checks_columns = isinstance(options.gate, AppendGate) and options.gate.needs_columns
@@ -164,7 +166,7 @@ def parse_and_evolve(
         advice = advise_on_views(context.types.value, wider.types.value)
         known_variants = list_variants(context.types.value)
         mixed = [name for name in list_variants(wider.types.value) if name not in known_variants]
-        added = _add_columns(context, wider, preview(wider, request, captured.end, now), options, captured, now)
+        added = _add_columns(context, wider, functools.partial(rehearse, wider, request, captured.end), now)
         captured = append.capture_end(context.log, replace(options, epoch=captured.end.epoch), context.cached_end)
         if context.types == wider.types:
             notice = f"Added to the topic under unknown.columns=add: {added}."
@@ -181,10 +183,8 @@ def parse_and_evolve(
             return replace(request, warnings={**request.warnings, notice: 0}), captured
 
 
-def _add_columns(
-    context: TopicContext, wider: TopicLog, request: Request, options: AppendOptions, captured: CapturedEnd, now: int
-) -> str:
-    """Validate a request against wider types, then widen the topic. Return the changed columns as text."""
+def _add_columns(context: TopicContext, wider: TopicLog, check_input: Callable[[], None], now: int) -> str:
+    """Check the input against wider types, then widen the topic. Return the changed columns as text."""
     log = context.log
     value = wider.types.value
     added = ", ".join(
@@ -197,7 +197,7 @@ def _add_columns(
             f"Cannot add {added}: {error}", effect=NOTHING_WRITTEN, fix="Rename, cast or drop the column with select."
         ) from error
     require_publishable(log, log.config, value)
-    append.validate(wider, request, options, captured.end, now)
+    check_input()
     context.prepare_write()
     try:
         if context.types == log.types:
