@@ -28,7 +28,10 @@ def list_changes(log: TopicLog, *, now: int) -> list[Change]:
         changes.append(Change(text, {PREFIX + MAX_MESSAGE_BYTES: REPLICATE_OVER_JDBC[MAX_MESSAGE_BYTES]}))
     if entries and not log.config.text("replica.of"):
         changes.append(
-            Change("restore: runs now hold the input that a restore removes, until you revert, correct or accept it.")
+            Change(
+                "restore: runs now hold the input that a restore removes, until you revert, correct or accept it. The"
+                " input of an earlier restore still loads again."
+            )
         )
     if _has_recent_bulk_load(rows, since=compute_expiry_cutoff(log, now)):
         changes.append(
