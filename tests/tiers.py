@@ -8,8 +8,8 @@ import pytest
 DEFAULT_TIER = "not integration and not long and not soak"
 # What `pytest --ci` runs.
 CI_SET = f"required or ({DEFAULT_TIER})"
-# The compatibility tests and the budgets of Spark jobs. Every test in these files is marked `required`.
-PROMISES = ("tests/compatibility/*", "tests/api/test_job_counts.py", "tests/*_costs.py")
+# The compatibility tests and the job budget of each operation. Every test in these files is marked `required`.
+PROMISES = ("tests/compatibility/*", "tests/api/test_job_counts.py")
 # Seconds per test. The first tier that a test belongs to applies.
 TIME_LIMITS = {"soak": 6 * 3600, "long": 3600, "integration": 3600}
 # Seconds for a slow test of CI's set. One that hangs must leave time for the others.

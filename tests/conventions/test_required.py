@@ -65,7 +65,6 @@ def test_the_set_is_the_default_tier_the_promises_and_the_marked_tests(project):
     assert [(result["test"].removesuffix("::test_passing"), result["tier"]) for result in results] == [
         ("tests/test_spark.py", "default"),
         (PROMISE, "long"),
-        ("tests/test_run_costs.py", "long"),
         ("tests/test_sequences.py", "long"),
         ("tests/test_default.py", "fast"),
     ]

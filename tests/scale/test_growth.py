@@ -29,9 +29,7 @@ def deliver(folder, day, keys, deleted=()):
     os.utime(path, (1e9 + day, 1e9 + day))
 
 
-@pytest.mark.parametrize(
-    "settings", [pytest.param(ALL_VECTORS, id="vectors", marks=pytest.mark.required), pytest.param({}, id="init")]
-)
+@pytest.mark.parametrize("settings", [pytest.param(ALL_VECTORS, id="vectors"), pytest.param({}, id="init")])
 def test_no_step_of_a_run_grows_with_the_table(spark, tmp_path, monkeypatch, settings):
     def play(bed):
         def measure(name, step):

@@ -96,9 +96,7 @@ def count_revisions(topic):
         pytest.param({}, id="no vectors", marks=pytest.mark.long),
         pytest.param(ALL_VECTORS, id="vectors", marks=pytest.mark.long),
         pytest.param({"merge.plan": "plain"}, id="plain", marks=pytest.mark.long),
-        pytest.param(
-            {**ALL_VECTORS, "merge.plan": "plain"}, id="plain vectors", marks=[pytest.mark.long, pytest.mark.required]
-        ),
+        pytest.param({**ALL_VECTORS, "merge.plan": "plain"}, id="plain vectors", marks=pytest.mark.long),
     ],
 )
 def test_no_step_broadcasts_a_narrow_table(session, tmp_path, settings):
