@@ -137,7 +137,8 @@ def erase(
     from lakelog.job.commands.erase import build_arguments, require_one_choice
 
     require_one_choice(key or (), flags)
-    target = call.lake([topic], writing=not flags.dry_run).topic(topic)
+    searched = call.settings().sources.get(topic, ()) if flags.where is not None else ()
+    target = call.lake([topic], writing=not flags.dry_run, sources=searched).topic(topic)
     chosen = build_arguments(target, key or (), flags)
     spared = []
     if flags.dry_run or not call.yes:
@@ -145,7 +146,7 @@ def erase(
             planned = target.erase(**chosen, dry_run=True)
         if flags.dry_run:
             return call.print_result(planned, print_erased)
-        if any(planned.removed.values()) or planned.snapshots:
+        if any(planned.removed.values()) or planned.snapshots or planned.matched:
             print_erased(planned, line=output.print_message)
             keys = "this key" if planned.keys == 1 else format_count(planned.keys, "key")
             call.confirm(f"Permanently erase {keys} from {topic}")

@@ -1,6 +1,11 @@
 """Input that waits while a key is erased does not bring the key back."""
 
+import subprocess
+import sys
+from pathlib import Path
+
 import pytest
+from deltalake import DeltaTable
 
 from lakelog import Lake
 from lakelog.api.binding.access import get_context
@@ -140,3 +145,26 @@ def test_waiting_messages_precede_the_erasure(lake, broker, monkeypatch):
     assert load(topic, source) == {"a": "2"}
     send(b="again", c="again")
     assert load(topic, source) == {"a": "2", "b": "again", "c": "again"}
+
+
+@pytest.mark.integration
+def test_the_command_and_the_job_start_a_session_that_can_search_kafka(broker, tmp_path):
+    def call(program, *arguments):
+        command = [Path(sys.executable).with_name(program), *arguments]
+        return subprocess.run(command, cwd=tmp_path, stdin=subprocess.DEVNULL, capture_output=True, text=True)
+
+    create(broker, "people", 1)
+    produce(broker, "people", [Message(0, b"a", b"one", 1), Message(0, b"b", b"secret", 1)])
+    source = f'{{kafka = "people", bootstrap_servers = "{broker.address}"}}'
+    section = f'key = "STRING"\nvalue = "STRING"\nsettings = {{"publish.table" = true}}\nsources = [{source}]\n'
+    (tmp_path / "lakelog.toml").write_text(f'root = "./lake"\n[topics.people]\n{section}')
+    assert call("lakelog", "apply").returncode == 0
+
+    condition = ("--where", "value = 'secret'")
+    # No table has the key, but its erasure needs a confirmation too.
+    assert "Permanently erase this key" in call("lakelog", "erase", "people", *condition).stderr
+    erased = call("lakelog-job", "erase", "--topic", "people", *condition)
+    assert erased.returncode == 0, erased.stderr
+    assert call("lakelog", "run", "people").returncode == 0
+    published = DeltaTable(tmp_path / "lake/people/published").to_pyarrow_table(engine="datafusion")
+    assert published.to_pylist() == [{"key": "a", "value": "one"}]

@@ -87,7 +87,7 @@ def run_command(args: Namespace, signals: Signals | None = None) -> Outcome:
         read = settings.list_streams() if args.verb == "apply" else sources
         if args.verb == "compare" or (args.verb == "apply" and args.dry_run):
             read = settings.list_all_sources()
-        elif args.verb == "backfill":
+        elif args.verb == "backfill" or (args.verb == "erase" and args.where is not None):
             read = list(settings.sources.get(args.topic, ()))
         lake = settings.with_sources(read).open_lake()
         with hints_for_topic(args.topic), print_activity(f"{args.verb}: running", lambda: lake.spark):
