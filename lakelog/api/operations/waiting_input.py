@@ -27,7 +27,8 @@ def read_waiting_records(context: TopicContext) -> list[DataFrame]:
     found = []
     for source in context.declared_sources.get(context.name, ()):
         try:
-            records = source.read_waiting(context)
+            if (records := source.read_waiting(context)) is not None:
+                found.append(records)
         except Exception:
             # An erasure must not wait for a source. The error may quote a row, so it is left to the run.
             log_warning(
@@ -37,8 +38,6 @@ def read_waiting_records(context: TopicContext) -> list[DataFrame]:
                 source,
                 spell_command("run", context.name),
             )
-        else:
-            found += [] if records is None else [records]
     return found
 
 

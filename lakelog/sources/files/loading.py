@@ -106,7 +106,6 @@ def find_new_files(
     files = source.list_files() if files is None else files
     read_withdrawn = functools.cache(lambda: _read_withdrawn(topic, source) if end.epoch else {})
     has_set_aside = any(entry.settings for entry in entries.values())
-    is_arrival_guessed = GUESSED_ARRIVAL.read(topic.properties) and not topic.rule.versioned
     try:
         plan = plan_loads(
             source,
@@ -114,7 +113,7 @@ def find_new_files(
             entries,
             contents,
             has_versions=topic.rule.versioned,
-            doubts_arrival=is_arrival_guessed and is_reported(topic.config, LATE_FILE),
+            doubts_arrival=GUESSED_ARRIVAL.read(topic.properties) and is_reported(topic.config, LATE_FILE),
             settings=bad_files.hash_settings(topic, source) if has_set_aside else "",
             find_copies=find_copies,
             read_withdrawn=read_withdrawn,

@@ -232,8 +232,10 @@ class NameOrder:
         Returns:
             The names with the low numbers, which were all written later, and those with the high numbers.
         """
+        if self._file_order is not None:
+            return []
         series: dict[str, list[str]] = {}
-        for name in names if self._file_order is None else ():
+        for name in names:
             if not self._parsed[name].days:
                 series.setdefault(self._parsed[name].series, []).append(name)
         restarts = []
@@ -242,7 +244,9 @@ class NameOrder:
                 if _is_jump(self._parsed[first].numbers, self._parsed[second].numbers):
                     low = members[:index]
                     high = members[index:]
-                    if min(map(self._times.__getitem__, low)) > max(map(self._times.__getitem__, high)) + HOUR_NS // 2:
+                    pause = min(self._times[name] for name in low) - max(self._times[name] for name in high)
+                    # Hourly files must count, but not the times that a copy of the folder has shuffled.
+                    if pause > HOUR_NS // 2:
                         restarts.append((low, high))
         return restarts
 
@@ -343,8 +347,10 @@ class NameOrder:
 
 def _is_jump(first: Sequence[int], second: Sequence[int]) -> bool:
     """Return whether the first number in which two names differ grows by the `RESTART_FACTOR`."""
-    low, high = next(((one, other) for one, other in zip(first, second, strict=True) if one != other), (0, 0))
-    return high >= RESTART_FACTOR * max(low, 1)
+    for low, high in zip(first, second, strict=False):
+        if low != high:
+            return high >= RESTART_FACTOR * max(low, 1)
+    return False
 
 
 def _may_be_newer(first: str, second: str) -> bool:

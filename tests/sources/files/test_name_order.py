@@ -86,6 +86,10 @@ def test_a_count_that_has_restarted(names, settings, step, stops):
         assert (topic.run(), topic.rows) == (None, {1: qty})
 
 
+def test_a_number_sign_in_a_name_is_no_count():
+    assert NameOrder({"x#_1.csv": 0, "x1_1.csv": 0}).list_restarts(["x#_1.csv", "x1_1.csv"]) == []
+
+
 def test_a_doubtful_order_of_files_with_different_keys_is_no_hazard():
     topic = create()
     topic.folder.write("x_v2.csv", b"id,qty\n2,2\n")

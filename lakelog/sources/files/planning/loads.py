@@ -105,10 +105,11 @@ def plan_loads(
             now_ns=now_ns,
         )
         planner.add_loads(inventory, find_copies=find_copies and not source.is_change_stream, reverted=reverted)
-        if source.is_change_stream and not (source.sync or has_versions):
-            planner.question_overtaken_files(advice.describe_late_messages)
-        elif source.stated_order == ARRIVAL and doubts_arrival and not source.sync:
-            planner.question_overtaken_files(advice.describe_guessed_arrival)
+        if not (source.sync or has_versions):
+            if source.is_change_stream:
+                planner.question_overtaken_files(advice.describe_late_messages)
+            elif source.stated_order == ARRIVAL and doubts_arrival:
+                planner.question_overtaken_files(advice.describe_guessed_arrival)
         # Record versions protect newer rows from a late file of changes, but not from a dump, which deletes by absence.
         if source.stated_order == ARRIVAL and (source.sync or not has_versions):
             planner.warn_of_overtaken_files()
